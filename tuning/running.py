@@ -30,7 +30,7 @@ from .run_checks import (
     require_metric,
 )
 from .search.stages import Proposal
-from .sweep_work import OpenSweep, has_runs_without_device, stacks_of, work_of
+from .sweep_work import OpenSweep, has_runs_without_device, stacks_of, width_of, work_of
 
 _USUAL = (
     "loss",
@@ -54,7 +54,7 @@ def search_of(sweep: OpenSweep) -> Search:
         try_metric(sweep.definition)
     # Loggers hold one sweep at a time.
     is_alone = sweep.route_on() == "tune" or bool(sweep.definition.base.loggers)
-    return Search(work_of(sweep), functools.partial(_run, sweep), is_alone)
+    return Search(work_of(sweep), functools.partial(_run, sweep), is_alone, width_of(sweep))
 
 
 def _run(sweep: OpenSweep, runner: Runner) -> None:

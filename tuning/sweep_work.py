@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
+from raysim.runtime.idle_workers import Width
 from raysim.runtime.jobs.hardware import ManyRuns
 from raysim.runtime.jobs.local_room import MOST_KINDS
 from raysim.runtime.processes import AS_PLACED, Hardware
@@ -180,6 +181,16 @@ def work_of(sweep: OpenSweep) -> ManyRuns:
     return replace(work, concurrent=block.concurrent, asks_at_once=definition.uses_pbt)
 
 
+def width_of(sweep: OpenSweep) -> Width | None:
+    """Return the width of an adaptive search that has further trials to propose."""
+    block = sweep.definition.block
+    state = sweep.search.state
+    if sweep.definition.sampler is None or len(state.points) >= state.max_trials:
+        return None
+    trials = math.inf if block.is_open_ended else state.max_trials
+    return Width("sweep", block.stage_size, block.seeds, trials)
+
+
 def has_runs_without_device(kept: list[Run]) -> bool:
     """Return whether a release began the sweep in which each run chose its own device. It goes on in that way."""
     return any(not run.device for run in kept if run.status != "failed")
@@ -189,7 +200,11 @@ def _all_stacks(sweep: OpenSweep) -> Iterator[list[Simulation]]:
     """Yield the experiments of every stack. For a search, draws stand for what it will propose."""
     definition = sweep.definition
     if definition.one_trial_per_seed:
-        for keys in stacks_of(sweep, set(sweep.search.due)):
+        stacks = stacks_of(sweep, set(sweep.search.due))
+        # A job of one stack gets no workers, but further stages follow, and their trials may spread.
+        if len(stacks) == 1 and width_of(sweep) and not sweep.watch.label:
+            stacks.append(stacks[0][:STAGE])
+        for keys in stacks:
             yield [definition.simulation(sweep.search.points[i], seed) for i, seed in keys]
         return
     points = list(definition.known_points())

@@ -162,6 +162,7 @@ class _StudyJob:
                         for label, each in searches.items()
                     ]
                     run_searches(trials, self._tell)
+                searches = {label: replace(each, width=None) for label, each in searches.items()}
             # The folders of variants that are tuned already show whether any hardware is needed.
             self._complete_cells(
                 label for label in labels if tuning.varies_loss or not searches[label].work.runs
@@ -202,7 +203,8 @@ class _StudyJob:
         run = functools.partial(self._run_variant, label, trials)
         if trials is None:
             return Search(work, run)
-        return Search(ManyRuns.of_all([trials.work, work]), run, is_alone=trials.is_alone)
+        width = trials.width and trials.width._replace(block="study.tune")
+        return Search(ManyRuns.of_all([trials.work, work]), run, is_alone=trials.is_alone, width=width)
 
     def _run_variant(self, label: str, trials: Search | None, runner: Runner) -> None:
         tuning = self._plan.tuning

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
 from raysim.core.placement import Placement
+from raysim.runtime.idle_workers import Width, advise_on_width
 from raysim.runtime.jobs.hardware import ManyRuns, choose_hardware
 from raysim.runtime.jobs.runner import PoolRunner, Runner
 from raysim.runtime.laws.findings import warn_of_broken_laws
@@ -26,11 +27,13 @@ class Search:
         work: what is known of its runs beforehand.
         run: makes them, through the runner.
         is_alone: no other search may run beside it, as with Ray Tune's loop.
+        width: that of its stages, if it has further ones.
     """
 
     work: ManyRuns
     run: Callable[[Runner], object]
     is_alone: bool = False
+    width: Width | None = None
 
 
 def run_searches(searches: Iterable[Search], tell: Callable[[str], object] | None) -> None:
@@ -55,6 +58,8 @@ def run_searches(searches: Iterable[Search], tell: Callable[[str], object] | Non
         chosen = [choose_hardware(work, tell) for work in works]  # any refusal comes before the first run
         warn_of_broken_laws(stack[0] for stack in itertools.chain(*due) if stack)
         for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
+            for line in advise_on_width((search.width for search in group), work, hardware):
+                tell(line)
             runner = (
                 PoolRunner(work.placement, hardware, tell, work.reused) if hardware.most else Runner(hardware)
             )

@@ -1,0 +1,108 @@
+"""The field ``at_once``: the stages that it gives, and that it belongs to the job."""
+
+import pytest
+
+import raysim as rs
+from raysim.core.placement import Placement
+from raysim.runtime import idle_workers
+from raysim.runtime.idle_workers import Width, advise_on_width
+from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.processes import Hardware
+from tests.tuning.parts import LR, defined, refused
+from tests.tuning.search.test_stored_search import study, trials
+from tuning import Sweep
+from tuning.records import Run
+from tuning.search.stages import StagedSearch
+from tuning.sweep_text import to_yaml
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
+
+
+def sizes_of_stages(over, **options):
+    search = StagedSearch(defined(over, search="adaptive", **options))
+    sizes = []
+    while batch := search.ask():
+        sizes.append(len(batch))
+        for proposal in batch:
+            loss = proposal.values[LR] + 0.1 / proposal.values[LR]
+            search.tell([Run(*proposal, "finished", [{"round": 1, "loss": loss}])])
+    assert len({point[LR] for point in search.points}) == len(search.points)
+    return sizes
+
+
+@pytest.mark.parametrize(
+    ("at_once", "total", "sizes"),
+    [
+        (None, 10, [4, 3, 3, 6]),
+        (1, 6, [4, 1, 1, 6]),
+        (8, 20, [8, 8, 4, 8]),
+        (64, 128, [64, 64, 12]),
+        (9, 2, [2, 4]),
+    ],
+)
+def test_stages_have_the_written_size_and_trials_stay_exact(at_once, total, sizes):
+    assert sizes_of_stages([LR], at_once=at_once, trials=total) == sizes
+
+
+def test_a_wide_search_ends_with_its_list():
+    assert sizes_of_stages({LR: [0.1, 0.2, 0.4]}, at_once=12, trials="auto") == [3, 6]
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ({"at_once": 0}, "sweep.at_once"),
+        ({"at_once": 10**9}, "at most 10,000"),
+        ({"at_once": 8, "search": "quasi"}, "belongs to search: adaptive"),
+    ],
+)
+def test_wrong_widths_are_refused(options, said):
+    with refused(said):
+        defined([LR], **{"search": "adaptive"} | options)
+
+
+def test_the_default_is_not_stored():
+    assert "at_once" not in to_yaml(defined([LR], search="adaptive"))
+
+
+@pytest.mark.slow
+def test_a_wide_study_resumes_with_the_same_trials(tmp_path):
+    tune = {"at_once": 7, "trials": 16}
+    whole, count = study(None, tune)
+    for _ in range(3):
+        with pytest.raises(KeyboardInterrupt):
+            study(tmp_path, tune, stop_after=count // 4)
+    assert trials(study(tmp_path, tune)[0]).equals(trials(whole))
+    stored = Sweep.read(tmp_path / "tuning" / "FedAvgM")
+    assert (stored.definition.block.at_once, stored.missing()) == (7, "")
+
+
+@pytest.mark.slow
+def test_a_search_that_is_widened_keeps_its_trials(tmp_path):
+    rules = {"FedAvg": rs.rules.FedAvg()}
+    with pytest.raises(KeyboardInterrupt):
+        study(tmp_path, {"trials": 18}, stop_after=7, rules=rules)
+    widened, ran = study(tmp_path, {"trials": 18, "at_once": 6}, rules=rules)
+    assert ran == len(widened.tuning.runs) - 7
+
+
+@pytest.mark.parametrize(
+    ("widths", "cores", "concurrent", "advised"),
+    [
+        ([Width("sweep", 3, 1)], 64, None, 12),
+        ([Width("sweep", 3, 1)], 8, None, 8),
+        ([Width("sweep", 3, 2), None, Width("sweep", 3, 2)], 32, None, 8),
+        ([Width("sweep", 3, 1, trials=16)], 64, None, 5),
+        ([Width("sweep", 3, 1, trials=8)], 64, None, None),
+        ([Width("sweep", 3, 1)], 4, None, None),
+        ([Width("sweep", 3, 1)], 64, 4, None),
+        ([Width("sweep", 12, 1)], 64, None, None),
+        ([None], 64, None, None),
+    ],
+)
+def test_a_mostly_idle_job_says_what_to_write(widths, cores, concurrent, advised, monkeypatch):
+    monkeypatch.setattr(idle_workers, "usable_cores", lambda: cores)
+    job = ManyRuns(Placement(), [], runs=9, concurrent=concurrent)
+    hardware = Hardware(most=min(9, concurrent or cores), is_local=True)
+    lines = advise_on_width(widths, job, hardware)
+    assert [f"sweep.at_once={advised}." in line for line in lines] == [True] * bool(advised)
