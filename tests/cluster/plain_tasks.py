@@ -32,10 +32,13 @@ def measure(**options):
             gpus[pid].add(gpu)
     moved = sum(len(each) > 1 for each in gpus.values())
     seconds = time.monotonic() - begin
-    print(f"{options or 'defaults'}: {CALLS} calls in {len(gpus)} processes, {seconds:.0f} s; {moved} changed GPU")
+    print(
+        f"{options or 'defaults'}: {CALLS} calls in {len(gpus)} processes, {seconds:.0f} s; {moved} changed GPU"
+    )
 
 
 if __name__ == "__main__":
-    local_ray.start(2, 2)
+    with local_ray._on_this_machine_only(), local_ray.without_api_server():
+        ray.init(address="local", num_cpus=2, num_gpus=2, include_dashboard=False)
     measure()
     measure(max_calls=0)

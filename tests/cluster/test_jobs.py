@@ -19,7 +19,7 @@ from tests.cluster import tripwire
 from tests.cluster.fake_cloud import FakeCloud, aws_types, lose, raylet_of
 from tests.cluster.work import LR, ROUNDS, Work, held
 from tests.commands import call
-from tests.processes import kill, until
+from tests.processes import alive, kill, until
 
 pytestmark = [
     pytest.mark.ray,
@@ -135,6 +135,33 @@ def worker_lost(job):
     assert "The job uses at most" in job.work.said
 
 
+DRAIN = """
+import time, ray
+from ray.core.generated.autoscaler_pb2 import DrainNodeReason
+ray.init()
+client = ray._raylet.GcsClient(ray.get_runtime_context().gcs_address)
+for node in ray.nodes():
+    if node["Resources"].get("CPU"):
+        client.drain_node(node["NodeID"], DrainNodeReason.DRAIN_NODE_REASON_PREEMPTION, "test", 0)
+time.sleep(10)  # the job looks once a second
+print("said: true")
+"""
+
+
+def node_drained(job):
+    """Without a deadline, a draining node ends only when the job has left it."""
+    with job.cloud() as there, job.start(there) as command:
+        raylet = raylet_of(held(job.home, command))
+        there.run(DRAIN)
+        job.note_ended()
+        (job.home / "held").unlink()
+        until(lambda: not alive(raylet))
+        assert command.poll() is None
+        assert command.wait(LIMIT) == 0
+    assert "left a node that is shutting down" in job.work.said
+    assert "A run lost" not in job.work.said
+
+
 def driver_killed(job):
     job.work.folder = f"file://{job.folder}"
     with job.cloud() as there:
@@ -172,6 +199,7 @@ CELLS = [
     (kind, event, 0.45) for event in (worker_lost, driver_killed, stopped, other_cluster) for kind in KINDS
 ]
 CELLS += [(kind, worker_lost, 0.97) for kind in ("tuned", "regimes")]  # in the runs of the winners
+CELLS += [(kind, node_drained, 0.4) for kind in ("study", "tuned")]
 ALWAYS = [("tuned", worker_lost, 0.97), ("regimes", stopped, 0.45)]
 
 

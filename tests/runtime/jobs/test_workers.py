@@ -1,7 +1,10 @@
 """The pool on a real Ray: its limit, what it gives back, processes that die, and client actors that stay."""
 
 import os
+import re
+import signal
 import time
+import warnings
 
 import pytest
 import ray
@@ -10,6 +13,7 @@ import raysim as rs
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.jobs import pool, ray_workers
 from raysim.runtime.jobs.runner import PoolRunner
+from raysim.runtime.listeners import heartbeat
 from raysim.runtime.processes import Hardware
 from tests.processes import until
 from tests.tuning.parts import refused, tiny
@@ -67,3 +71,38 @@ def test_a_variant_without_room_is_refused_before_any_run(tmp_path):
     with refused("need 9 CPUs"):
         rs.Study("s", variants).run(tmp_path)
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_a_hung_run_is_named_and_the_advice_frees_it(is_local, tmp_path):
+    named, lines, sim = [], [], tiny(rounds=1)
+    runner = PoolRunner(rs.Placement(), Hardware(most=1, is_local=is_local), lines.append)
+    patience = 3 * heartbeat.SECONDS
+
+    def work():
+        end = time.monotonic() + patience + 3
+        while time.monotonic() < end:
+            sim.run(None, progress=False)
+            time.sleep(1)
+
+    def hang():
+        if not (tmp_path / "hung").exists():
+            (tmp_path / "hung").touch()
+            time.sleep(1000)
+        return "done"
+
+    def follow_advice(message, *_):
+        named.append(str(message))
+        os.kill(int(re.search(r"process (\d+)", str(message))[1]), signal.SIGABRT)
+
+    with warnings.catch_warnings(), runner.active():
+        runner.call(lambda: sim.run(None, progress=False).status)  # a first run may compile for long
+        warnings.filterwarnings("always", "No round")
+        warnings.showwarning = follow_advice
+        runner._pool._patience = patience
+        runner.call(work)
+        assert not named
+        runner._pool._patience = 2
+        assert runner.call(hang, name="the run ours-3") == "done"
+    assert ["the run ours-3" in text for text in named] == [True]
+    assert "lost its process" in lines[-1]
