@@ -82,7 +82,7 @@ class _Subprocess(Process):
             return self.child.kill()
 
 
-def _post(pipe: Connection, message: object) -> None:
+def _post(pipe: Any, message: object) -> None:
     with contextlib.suppress(OSError):  # the worker has died, which the pool learns when it listens
         pipe.send(message)
 

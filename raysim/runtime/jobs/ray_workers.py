@@ -140,7 +140,7 @@ class RayPool(Pool[_Slot]):
         task = slot.task
         slot.task = None
         try:
-            message = ray.get(task)
+            message: Any = ray.get(task)
         except RayError as error:
             if not slot.call and (why := placement_groups.start_failure(error)):
                 raise ConfigError(f"A process on the cluster cannot start: {why}") from None
@@ -171,7 +171,9 @@ class RayPool(Pool[_Slot]):
             elif slot.actor is not None and not nodes:  # it might wait for its client actors for ever
                 slot.node = ""
                 self._on_loss(slot, "its node was lost")
-            elif slot.call and not slot.beat and self.now() - slot.active_at > heartbeat.SECONDS:
+            elif (
+                slot.actor and slot.call and not slot.beat and self.now() - slot.active_at > heartbeat.SECONDS
+            ):
                 slot.beat = slot.actor.take_beat.remote()
         if self._queues and all(slot.actor is None for slot in self._processes):
             self._wait.check()
