@@ -9,9 +9,12 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import gc
+import math
 import os
 import platform
+import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 MB = 1 << 20
 TRIM_THRESHOLD, TOP_PAD, MMAP_THRESHOLD = -1, -2, -3  # see mallopt(3)
@@ -19,6 +22,9 @@ REUSING = {MMAP_THRESHOLD: 128 * MB, TRIM_THRESHOLD: 1024 * MB, TOP_PAD: 64 * MB
 """Limits in bytes: largest block taken from the heap, free memory kept by the heap, and by threads' heaps."""
 USUAL = {MMAP_THRESHOLD: 32 * MB, TRIM_THRESHOLD: 64 * MB, TOP_PAD: MB // 8}
 """The limits that glibc adopts by itself in a process that frees large blocks."""
+GROWTH = 8 * MB
+"""Of a process, from which a collection of garbage is worth its tenth of a second."""
+_least = math.inf  # resident bytes, since ``give_back_growth`` last collected
 _OPEN: list[None] = []  # the contexts of ``reusing_memory``
 
 
@@ -40,6 +46,34 @@ def give_back() -> None:
     """Return to the system what is no longer in use, such as the copies of a large network after its checks."""
     gc.collect()  # networks refer to themselves
     trim()
+
+
+@contextlib.contextmanager
+def give_back_growth() -> Iterator[None]:
+    """Give memory back after the context, if the process has grown in it and in earlier ones.
+
+    Python collects garbage by the number of objects, not by their bytes. After torch's import, a cycle that holds a
+    data set or a figure would survive many jobs.
+    """
+    global _least
+    _least = min(_least, resident())
+    try:
+        yield
+    finally:
+        if resident() > _least + GROWTH:
+            give_back()
+            _least = resident()
+
+
+def resident() -> int:
+    """Return the bytes of this process's resident memory, or its peak where the system does not report them."""
+    try:
+        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except OSError:
+        import resource
+
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return peak * (1 if sys.platform == "darwin" else 1024)
 
 
 def trim() -> None:

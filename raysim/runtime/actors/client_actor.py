@@ -25,14 +25,13 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.examples.file_array import AnyArray, FileArray
 from raysim.engine.host import Host, Setup
 from raysim.engine.machine import gpu_memory
-from raysim.engine.machine.allocator import give_back, reuse_memory
+from raysim.engine.machine.allocator import give_back, resident, reuse_memory
 from raysim.engine.machine.kernels import kernels
 from raysim.engine.machine.threads import put_back, use
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.runtime.actors import transport
 from raysim.runtime.audit.on_host import Audit, find_fault
 from raysim.runtime.cluster import local_ray
-from raysim.runtime.listeners import telemetry
 from raysim.runtime.listeners.events import hear_warnings
 from raysim.runtime.snapshot import snapshot
 from raysim.stored import checkpoint
@@ -147,7 +146,7 @@ class ClientActor:
 
     def resident(self) -> int:
         """Return the memory of this process in bytes."""
-        return telemetry.resident()
+        return resident()
 
     def listen(self) -> transport.Address:
         """Also accept exchanges from this machine directly, without Ray."""

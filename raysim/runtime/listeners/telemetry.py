@@ -8,14 +8,12 @@ gauges soon after their process ends.
 from __future__ import annotations
 
 import math
-import os
-import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from raysim.engine.machine.allocator import resident
 from raysim.report.events import Ended, Evaluated, Event, Listener, Ready, Resumed, RoundDone
 
 if TYPE_CHECKING:
@@ -130,14 +128,3 @@ class Telemetry(Listener):
 def name_of(folder: Any, otherwise: str) -> str:
     """Return a run's name, which is the name of its folder (a path or URL) if it has one."""
     return str(folder or "").rstrip("/").rpartition("/")[2] or otherwise or "run"
-
-
-def resident() -> int:
-    """Return the bytes of this process's resident memory, or its peak where the system does not report them."""
-    try:
-        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    except OSError:
-        import resource
-
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-        return peak * (1 if sys.platform == "darwin" else 1024)

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from raysim.core.machine import open_files
 from raysim.core.plugin import Plugin
+from raysim.engine.machine.allocator import give_back_growth
 from raysim.files import file_paths, kept_inputs
 from raysim.files.kept_inputs import Changed, KeptInputs
 from raysim.runtime.snapshot import places, prints
@@ -148,7 +149,7 @@ def as_job(method: Method) -> Method:
 
     @functools.wraps(method)
     def run(*arguments: Any, **named: Any) -> Any:
-        with taken([each for each in arguments if not callable(each)]):
+        with give_back_growth(), taken([each for each in arguments if not callable(each)]):
             return method(*arguments, **named)
 
     return cast("Method", run)
