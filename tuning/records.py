@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any
 
 import numpy as np
@@ -111,7 +111,7 @@ def as_line(run: Run, sweep: str) -> str:
         run: the run to serialise.
         sweep: digest of its sweep.
     """
-    facts = {**asdict(run), "sweep": sweep}
+    facts = {each.name: getattr(run, each.name) for each in fields(run)} | {"sweep": sweep}
     return json.dumps(facts | {"digest": trial_digest(facts)})
 
 

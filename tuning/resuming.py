@@ -14,6 +14,7 @@ from raysim import spec
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.report.units import count_text
+from raysim.simulation import Simulation
 from raysim.stored.digests import Digests
 from raysim.stored.identity import CodeChange, DataChange, ExperimentRecord
 from raysim.study.variants import StaleRuns
@@ -43,12 +44,16 @@ class Records:
         self.digests = digests or Digests()
         self._known: dict[str, ExperimentRecord | None] = {}
 
-    def of_point(self, point: Point) -> ExperimentRecord | None:
-        """Return the record of a configuration, with seed 0; None if it cannot be built, or lacks its files."""
+    def of_point(self, point: Point, built: Simulation | None = None) -> ExperimentRecord | None:
+        """Return the record of a configuration, with seed 0; None if it cannot be built, or lacks its files.
+
+        A caller that has ``built`` that experiment saves building it again.
+        """
         name = json.dumps(point)
         if name not in self._known:
             try:
-                self._known[name] = ExperimentRecord.of(self.definition.simulation(point, 0), self.digests)
+                built = built or self.definition.simulation(point, 0)
+                self._known[name] = ExperimentRecord.of(built, self.digests)
             except (ConfigError, DataError):
                 self._known[name] = None
         return self._known[name]

@@ -19,7 +19,7 @@ from raysim.runtime.processes import on_workers
 from .definition import Key, SweepDefinition
 from .earlier.runs import warn_of_earlier
 from .population import population
-from .population.stack_runs import Outcome, PlannedRun, Store, run_stack
+from .population.stack_runs import Outcome, Store, run_stack
 from .records import Run, status_of
 from .results.progress import log_runs
 from .run_checks import (
@@ -109,12 +109,7 @@ def _ask_after_special_cases(sweep: OpenSweep, runner: Runner) -> list[Proposal]
 def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
     definition = sweep.definition
     watch = sweep.watch
-    runs = [
-        PlannedRun(
-            (i, seed), sweep.lengths.planned_run(sweep.search.points[i], seed), sweep.identity(i, seed)
-        )
-        for i, seed in keys
-    ]
+    runs = [sweep.plan_run(*key) for key in keys]
 
     def keep(outcomes: dict[Key, Outcome], seconds: float) -> None:
         watch.gone(str(keys))

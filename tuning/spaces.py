@@ -77,6 +77,8 @@ class Listed(Plugin):
 
     def decode_value(self, coded: Any) -> Any:
         """Decode a value encoded by ``encode_value``."""
+        if not isinstance(coded, str):  # a number is its own code, and a grid may have thousands
+            return coded
         alike = (
             v
             for v in self.values

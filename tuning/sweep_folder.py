@@ -69,6 +69,7 @@ class Folder:
     def __init__(self, place: Path | str) -> None:
         self.place = place
         self._working = WorkingFolder(place) if isinstance(place, Path) else None
+        self._digest = ""  # of sweep.yaml, which lists every value of a grid, and changes only in ``begin``
 
     @property
     def path(self) -> Path:
@@ -216,6 +217,7 @@ class Folder:
         Raises:
             ConfigError: the folder holds a sweep already, or a different one, or cannot be written.
         """
+        self._digest = ""
         if fresh:
             self.clear()
         if not self.exists or (self.empty and not resume):
@@ -313,8 +315,9 @@ class Folder:
             ConfigError: the run cannot be written.
         """
         try:
+            self._digest = self._digest or self._sweep()
             with open(self._log, "a", encoding="utf-8") as file:
-                file.write("".join(f"{as_line(run, self._sweep())}\n" for run in runs))
+                file.write("".join(f"{as_line(run, self._digest)}\n" for run in runs))
                 file.flush()
                 os.fsync(file.fileno())
         except OSError as error:

@@ -16,17 +16,20 @@ from raysim.runtime.jobs.hardware import ManyRuns
 from raysim.runtime.jobs.local_room import MOST_KINDS
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.simulation import Simulation
+from raysim.stored.effects import Effect, has_effect
 
 from . import spaces
 from .definition import Key, SweepDefinition
 from .earlier.released_members import ReleasedRoutes
-from .population.limits import divide_stacks, stackable_groups
+from .population.limits import divide_stacks, may_differ, stackable_groups
+from .population.stack_runs import PlannedRun
 from .records import Run
 from .results.progress import Watch
 from .resuming import Records, key_of
 from .route import Route, choose_route
-from .run_lengths import RunLengths
+from .run_lengths import RunLengths, experiment_of_run
 from .search.adaptive import STAGE
+from .search.coordinates import Point
 from .search.stages import Proposal, StagedSearch
 from .sweep_folder import Folder
 
@@ -71,6 +74,8 @@ class OpenSweep(ReleasedRoutes):
         self.special_cases: list[OpenSweep] = []
         self.is_over = threading.Event()
         self._records = records
+        self._ended = {run.key for run in runs}
+        self._groups: dict[tuple[Key, ...], list[tuple[list[int], str | None]]] = {}
         spare = folder.spare_runs() if records and definition.sampler else []
         self._spare = {(key_of(run), run.seed): run for run in spare}
 
@@ -88,11 +93,26 @@ class OpenSweep(ReleasedRoutes):
         """Return a digest of its configurations, to tell Ray Tune's snapshot of another sweep."""
         return self._records.digest() if self._records else ""
 
-    def identity(self, trial: int, seed: int) -> str:
-        """Return a text that changes with anything that a run's numbers depend on."""
+    def plan_run(self, trial: int, seed: int) -> PlannedRun:
+        """Return a run, with an identity that changes with anything that its numbers depend on."""
         point = self.search.points[trial]
-        record = self._records and self._records.of_point(point)
-        return f"{trial} {record and record.key} {seed} {self.lengths.length_of(point, seed)}"
+        length = self.lengths.length_of(point, seed)
+        experiment = experiment_of_run(self.definition, point, seed, length)
+        is_as_recorded = seed == 0 and length is None
+        record = self._records and self._records.of_point(point, experiment if is_as_recorded else None)
+        return PlannedRun((trial, seed), experiment, f"{trial} {record and record.key} {seed} {length}")
+
+    def group_runs(self, keys: tuple[Key, ...]) -> list[tuple[list[int], str | None]]:
+        """Return the ``stackable_groups`` of runs with one seed, after the pilot runs that they need."""
+        runs = [(self.search.points[trial], seed) for trial, seed in keys]
+        if self.definition.block.chunk == 1:
+            for run in runs:
+                self.lengths.length_of(*run)
+            return [([i], None) for i in range(len(keys))]
+        if keys not in self._groups:
+            experiments = [self.lengths.planned_run(*run) for run in runs]
+            self._groups[keys] = stackable_groups(experiments, [_shared_floats(point) for point, _ in runs])
+        return self._groups[keys]
 
     def store(self, run: Run, *others: Run) -> None:
         """Tell the search of runs that have ended together, and write them to the folder at once."""
@@ -112,7 +132,10 @@ class OpenSweep(ReleasedRoutes):
             self.folder.append(*runs)
         self.search.tell(runs)
         for shown, run in enumerate(runs, 1):
-            self.runs[:] = [other for other in self.runs if other.key != run.key] + [run]
+            if run.key in self._ended:
+                self.runs[:] = [other for other in self.runs if other.key != run.key]
+            self._ended.add(run.key)
+            self.runs.append(run)
             self.watch.report_end(run, len(runs) - shown)
 
     def ask(self) -> list[Proposal]:
@@ -125,13 +148,28 @@ class OpenSweep(ReleasedRoutes):
         """Let an adaptive search choose further runs, and take those that the folder has; return whether it goes on."""
         if not self.search.advance():
             return False
-        ended = {run.key for run in self.runs}
-        for trial, seed in (key for key in self.search.due if key not in ended):
+        for trial, seed in (key for key in self.search.due if key not in self._ended):
             point = self.search.points[trial]
             record = self._records and self._records.of_point(point)
             if record and (run := self._spare.get((record.key, seed))):
                 self._add(replace(run, trial=trial, values=point))
         return True
+
+
+def _shared_values(point: Point) -> Point:
+    """Return the values of a configuration that all runs of its stack have."""
+    return {
+        path: value
+        for path, value in point.items()
+        if not (may_differ(path, value) or has_effect(path, Effect.OUTPUT))
+    }
+
+
+def _shared_floats(point: Point) -> tuple[float, ...]:
+    """Other values may be two ways to write one experiment, such as 1 and 1.0."""
+    return tuple(
+        value for value in _shared_values(point).values() if isinstance(value, float) and value % 1 > 0
+    )
 
 
 def stacks_of(
@@ -153,10 +191,9 @@ def stacks_of(
     # Runs that have ended keep their places, so that the others stay in the stacks that have their checkpoints.
     placed = {*wanted, *(sweep.search.stage if is_divided or definition.sampler else ())}
     left = (key for key in sweep.search.due if key in placed)
-    for seed, of_seed in itertools.groupby(left, lambda key: key[1]):
-        keys = list(of_seed)
-        experiments = [sweep.lengths.planned_run(sweep.search.points[i], seed) for i, _ in keys]
-        for group, reason in stackable_groups(experiments):
+    for _, of_seed in itertools.groupby(left, lambda key: key[1]):
+        keys = tuple(of_seed)
+        for group, reason in sweep.group_runs(keys):
             if tell and reason and len(group) == 1:
                 cause = reason.partition(" (")[0]  # with its values, each trial would bring a new line
                 tell(f"Some runs train one at a time, which is slower: {cause}.")
@@ -204,8 +241,14 @@ def _all_stacks(sweep: OpenSweep) -> Iterator[list[Simulation]]:
         # A job of one stack gets no workers, but further stages follow, and their trials may spread.
         if len(stacks) == 1 and width_of(sweep) and not sweep.watch.label:
             stacks.append(stacks[0][:STAGE])
+        built: dict[str, Simulation] = {}  # runs that differ only in rates and seeds cost the same
         for keys in stacks:
-            yield [definition.simulation(sweep.search.points[i], seed) for i, seed in keys]
+            trial, seed = keys[0]
+            point = sweep.search.points[trial]
+            name = repr(_shared_values(point))
+            if name not in built:
+                built[name] = definition.simulation(point, seed)
+            yield [built[name]] * len(keys)
         return
     points = list(definition.known_points())
     if not sweep.search.points:

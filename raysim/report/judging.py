@@ -74,7 +74,10 @@ def rows_of(table: DataFrame, columns: Iterable[str] | None = None) -> list[dict
     wanted = table.columns if columns is None else dict.fromkeys(("round", "loss", *columns))
     names = [str(name) for name in wanted if name in table]
     is_kept = lambda name, value: name == "loss" or not (isinstance(value, float) and math.isnan(value))
-    rows = zip(*(table[name].tolist() for name in names), strict=True)
+    if columns is None:  # pandas is slow to hand out single columns
+        rows = table.to_numpy(dtype=object).tolist()
+    else:
+        rows = zip(*(table[name].tolist() for name in names), strict=True)
     return [{name: v for name, v in zip(names, row, strict=True) if is_kept(name, v)} for row in rows]
 
 

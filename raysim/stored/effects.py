@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import functools
 import re
 from typing import TYPE_CHECKING, Any
 
@@ -62,6 +63,7 @@ def field_of(path: str) -> str:
     return re.split(r"[.\[]", path, maxsplit=1)[0]
 
 
+@functools.lru_cache(4096)
 def has_effect(path: str, effects: Effect) -> bool:
     """Return whether a field has one of these effects. An unknown field has none, so it is never ignored."""
     return bool(EFFECTS.get(field_of(path), Effect(0)) & effects)

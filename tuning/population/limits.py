@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+import itertools
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import TypeVar
 
 import torch
@@ -52,23 +53,28 @@ _CURE = (
 )
 
 
-def stackable_groups(simulations: Sequence[Simulation]) -> list[tuple[list[int], str | None]]:
-    """Group experiments, by index, into stacks. Each group comes with the reason why it joins no earlier one."""
+def stackable_groups(
+    simulations: Sequence[Simulation], labels: Sequence[Hashable] = ()
+) -> list[tuple[list[int], str | None]]:
+    """Group experiments, by index, into stacks. Each group comes with the reason why it joins no earlier one.
+
+    Experiments with different ``labels`` are known not to share a stack, which saves comparing all pairs.
+    """
     groups: list[tuple[list[int], str | None]] = []
-    joinable: list[list[int]] = []
-    for i, simulation in enumerate(simulations):
+    joinable: dict[Hashable, list[list[int]]] = {}
+    latest = None
+    for i, (simulation, label) in enumerate(itertools.zip_longest(simulations, labels)):
         if reason := _why_not_stackable(simulation):
             groups.append(([i], reason if groups else None))
             continue
-        for group in reversed(joinable):
-            why = _difference(simulations[group[0]], simulation)
-            if why is None:
+        for group in reversed(joinable.setdefault(label, [])):
+            if _difference(simulations[group[0]], simulation) is None:
                 group.append(i)
                 break
-            reason = reason or why
         else:
-            joinable.append([i])
-            groups.append((joinable[-1], reason))
+            joinable[label].append([i])
+            groups.append((joinable[label][-1], latest and _difference(latest, simulation)))
+            latest = simulation
     return groups
 
 
@@ -209,10 +215,13 @@ def _at(simulation: Simulation, path: str) -> object:
     return value
 
 
+def may_differ(path: str, value: object) -> bool:
+    """Return whether each run of a stack can have its own value of this kind."""
+    return isinstance(value, (float, Schedule)) and path.startswith(("local.optimizer.", "rule."))
+
+
 def _no_number(path: str, a: object, b: object) -> str | None:
-    if all(isinstance(v, (float, Schedule)) for v in (a, b)) and path.startswith(
-        ("local.optimizer.", "rule.")
-    ):
+    if may_differ(path, a) and may_differ(path, b):
         return None
     return f"{path} differs ({shown(a)} and {shown(b)}), and cannot differ among vectorised runs"
 

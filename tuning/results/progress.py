@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 import warnings
 from collections.abc import Callable, Iterator
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 
 _ROWS = 8  # configurations in the table
 _HERTZ = 4
+_RANKED = 100  # runs a second, on average. Ranking thousands at every refresh would hold up the job
 
 
 class Tally:
@@ -52,9 +54,7 @@ class Tally:
     @property
     def ended(self) -> int:
         """The number of runs with a result."""
-        return self.further_ended + sum(
-            run.status != "failed" for watch in self.watches for run in watch.runs
-        )
+        return self.further_ended + sum(len(watch.runs) - len(watch.failed) for watch in self.watches)
 
     def left(self, more: int = 0) -> str:
         """Return the remaining time at the speed so far: ", 40 s left"; ``more`` runs are done besides."""
@@ -93,12 +93,15 @@ class Watch:
         self.tally = tally or Tally()
         self.label = label
         self.tally.watches.append(self)
-        self.before = sum(run.status != "failed" for run in runs)
+        self.failed = {run.key for run in runs if run.status == "failed"}
+        self.before = len(runs) - len(self.failed)
         self.under_way: dict[str, float] = {}
         self._reasons: set[str] = set()
         self._live: Any = None
         self._output: LiveOutput | None = None
         self._drawn = 0.0
+        self._table: list[WrittenTable] = []
+        self._ranked = -math.inf
         self._said = self.tally.said
         if shown:
             self.console = console()
@@ -170,7 +173,9 @@ class Watch:
     def report_end(self, run: Run, more: int = 0) -> None:
         """Report a run that has ended. It must already be in ``runs``; ``more`` of its stack follow."""
         text = ", ".join(filter(None, (self.label, tables.line(run, self.definition, self._reasons))))
+        self.failed.discard(run.key)
         if run.status == "failed":
+            self.failed.add(run.key)
             self.say(f"{text}\n{run.error.rstrip()}")
         elif self._output is not None:
             self._redraw()
@@ -198,10 +203,12 @@ class Watch:
         output.show(f"{best}<div><b>{escape(text)}</b></div>", text)
 
     def _best(self) -> list[WrittenTable]:
-        if not self.runs:
-            return []
-        table = tables.summary_table(self.runs, self.definition.outline)
-        return [tables.table_with_units(table.head(_ROWS), self.definition.outline, so_far=True)]
+        if self.runs and time.monotonic() - self._ranked >= len(self.runs) // _RANKED:
+            outline = self.definition.outline
+            table = tables.summary_table(self.runs, outline)
+            self._table = [tables.table_with_units(table.head(_ROWS), outline, so_far=True)]
+            self._ranked = time.monotonic()
+        return self._table
 
     def progress(self) -> str:
         """Return a line with the numbers of runs and the time left."""
