@@ -238,9 +238,10 @@ def _all_stacks(sweep: OpenSweep) -> Iterator[list[Simulation]]:
     definition = sweep.definition
     if definition.one_trial_per_seed:
         stacks = stacks_of(sweep, set(sweep.search.due))
-        # A job of one stack gets no workers, but further stages follow, and their trials may spread.
-        if len(stacks) == 1 and width_of(sweep) and not sweep.watch.label:
-            stacks.append(stacks[0][:STAGE])
+        if definition.sampler:  # later stages have smaller stacks, and most of the work
+            later = stacks[0][:STAGE]
+            trials = sweep.search.state.max_trials - len(sweep.search.points)
+            stacks += [later] * (math.ceil(trials / len(later)) * definition.block.seeds)
         built: dict[str, Simulation] = {}  # runs that differ only in rates and seeds cost the same
         for keys in stacks:
             trial, seed = keys[0]
