@@ -28,10 +28,10 @@ from raysim.engine.machine.memory import STACKED as MEMORY
 from raysim.engine.machine.threads import threads
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.round_plan import RoundPlan
+from raysim.report.events import Event, Ready
 from raysim.report.headline import is_personal, metrics_table
 from raysim.result import Result
 from raysim.runtime.jobs.checkpoints import FACTS, SingleRun, read_facts, train_to_end
-from raysim.runtime.jobs.hardware import advice_in
 from raysim.runtime.launch import needs_actor
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.simulation import Simulation
@@ -85,6 +85,12 @@ def run_group(
         elif watch:
             watch(1.0)
         return [metrics_table(rows, is_personal(first)) for rows in work.curves]
+
+
+def advice_in(event: Event) -> list[str]:
+    """Return the advice in an event of one of a job's runs, but for that on more GPUs, which the job divides itself."""
+    is_advice = isinstance(event, Ready) and not event.device.startswith("on the GPU")
+    return event["advice"] if is_advice else []
 
 
 def describe_stack(simulations: Sequence[Simulation]) -> str:

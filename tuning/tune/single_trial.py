@@ -12,9 +12,9 @@ from raysim.report.events import Warned
 from raysim.runtime.cluster import placement_groups
 from raysim.runtime.incremental import IncrementalRun
 from raysim.runtime.jobs.checkpoints import FACTS, read_facts
-from raysim.runtime.jobs.hardware import advice_in
 from raysim.stored.manifest import CheckpointError
 
+from ..population.population import advice_in
 from ..records import status_of
 from ..run_checks import require_metric
 from .judging import (

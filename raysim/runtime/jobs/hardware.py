@@ -26,7 +26,6 @@ from raysim.engine.machine.gpu_choice import CORES, RoundTimes, estimate_round
 from raysim.engine.machine.stack_sizes import ROOM
 from raysim.engine.machine.threads import usable_cores
 from raysim.files.file_systems import reason
-from raysim.report.events import Event, Ready
 from raysim.report.units import count_text
 from raysim.runtime.jobs.local_room import WORTH, Kind, count_processes, find_kinds, measure_each
 from raysim.runtime.jobs.runner import PoolRunner
@@ -100,7 +99,7 @@ class ManyRuns:
 
     @functools.cached_property
     def all_stacks(self) -> list[Sequence[Simulation]]:
-        """The stacks, which can be read only once."""
+        """A list of ``stacks``, which may be an iterator."""
         return list(self.stacks)
 
     @functools.cached_property
@@ -182,12 +181,6 @@ def _choose_device(job: ManyRuns, tell: Tell) -> Hardware:
     return _on_ray(job, _Gpus(1), 1.0, tell)
 
 
-def advice_in(event: Event) -> list[str]:
-    """Return the advice in an event of one of a job's runs, but for that on more GPUs, which the job divides itself."""
-    is_advice = isinstance(event, Ready) and not event.device.startswith("on the GPU")
-    return event["advice"] if is_advice else []
-
-
 # ---- the GPUs ----------------------------------------------------------------------------------------------------
 
 
@@ -231,14 +224,14 @@ def _weigh_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
     may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
     if may_stay and sharing > 1:
         sharing = min(sharing, job.local_processes or 1)
-    is_free = not job.asks_for_gpus and job.began_on != "cuda"
-    works = measure_each(kinds, _estimate_work) if is_free or (may_stay and sharing > 1) else []
+    may_choose = not job.asks_for_gpus and job.began_on != "cuda"
+    works = measure_each(kinds, _estimate_work) if may_choose or (may_stay and sharing > 1) else []
     if may_stay and sum(work.rounds * work.times.on_gpu for work in works) < WORTH:
         sharing = 1
-    if is_free and not _is_worth_gpus(job, works, gpus, width, sharing):
+    if may_choose and not _is_worth_gpus(job, works, gpus, width, sharing):
         tell("The runs train on the CPU: they have too little work for a GPU.")
         return Hardware("cpu") if any(work.chooses_gpu for work in works) else AS_PLACED
-    if is_free and job.began_on == "cpu":
+    if may_choose and job.began_on == "cpu":
         return _on_cpus("earlier runs trained on CPUs", tell)
     examine = functools.partial(_examine, kinds, job.seeds)
     if sharing > 1 or not may_stay:
@@ -252,6 +245,7 @@ def _weigh_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
 
 
 def _examine_on_worker(job: ManyRuns, gpus: _Gpus, examine: Callable[[], _Fit], tell: Tell) -> _Fit:
+    gpu_memory.empty_cache()  # what this process took for its estimates
     try:
         runner = PoolRunner(job.placement, _gpu_share(gpus, 1.0, 1), tell)
         with runner.active():
@@ -293,9 +287,8 @@ def _in_this_process(tell: Tell) -> Hardware:
 
 
 def _on_cpus(why: str, tell: Tell) -> Hardware:
-    tell(
-        f"The runs train on the CPU, and no GPU is used: {why.rstrip('.')}. Set placement.device=cuda to use GPUs."
-    )
+    advice = "Set placement.device=cuda to use GPUs."
+    tell(f"The runs train on the CPU, and no GPU is used: {why.rstrip('.')}. {advice}")
     return Hardware("cpu")
 
 
