@@ -12,8 +12,8 @@ import tempfile
 import time
 
 import raysim as rs
+from raysim.engine.machine.allocator import resident
 from raysim.runtime.jobs import local_room
-from raysim.runtime.listeners.telemetry import resident
 from tests.tuning.parts import LR, tiny
 
 
