@@ -21,6 +21,7 @@ if TYPE_CHECKING:  # type checkers know the files by their folder only
     from tuning.regimes import Regimes
     from tuning.results import figures, table, verdict  # noqa: F401
     from tuning.sweep import Sweep, sweep, sweep_in
+    from tuning.tune.adaptive_searcher import AdaptiveSearcher as AdaptiveSearcher
     from tuning.variants import for_study, variant_sweep  # noqa: F401
     from tuning.variants.variant_sweep import VariantSweep
 else:
@@ -34,6 +35,8 @@ else:
 
     def __getattr__(name: str) -> object:
         """Import the modules above that are in sub-folders; type checkers cannot follow those under this name."""
+        if name == "AdaptiveSearcher":  # imports Ray, so it is left out of __all__
+            return import_module(".tune.adaptive_searcher", __name__).AdaptiveSearcher
         if name not in _FOLDERS:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         return import_module(f".{_FOLDERS[name]}.{name}", __name__)

@@ -340,6 +340,7 @@ def _studies() -> Iterator[str]:
     yield from ("### The function sweep", *members.function("sweep", tuning.sweep))
     yield from _thing("Sweep", tuning.Sweep)
     yield from _thing("VariantSweep", tuning.VariantSweep)
+    yield from ("### AdaptiveSearcher", *members.constructor(tuning.AdaptiveSearcher))
     yield "## Probes of regimes"
     yield from _part("The block regimes", inner("regimes.regimes_config").RegimesConfig)
     yield from _part("The field steps", inner("regimes.stepsize").Grid)

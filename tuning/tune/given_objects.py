@@ -93,7 +93,7 @@ def _read_spaces(over: dict[str, Any], above: str) -> dict[str, Any]:
     for name, written in over.items():
         path = f"{above}{name}"
         if is_a(written, "Domain"):
-            read[path] = _read_domain(path, written)
+            read[path] = read_domain(path, written)
         elif isinstance(written, dict) and "grid_search" in written:
             read[path] = {"grid": list(written["grid_search"])}
         elif isinstance(written, dict) and not written.keys() & KINDS.keys() and _holds_domain(written):
@@ -109,13 +109,22 @@ def _holds_domain(value: Any) -> bool:
     return is_a(value, "Domain")
 
 
-def _read_domain(path: str, domain: Any) -> Any:
+def has_range(domain: Any) -> bool:
+    """Return whether a domain of numbers is uniform between two ends, or uniform in the logarithm."""
+    sampler = domain.get_sampler()
+    if is_a(sampler, "Quantized"):
+        sampler = sampler.get_sampler()
+    return is_a(sampler, "Uniform") or is_a(sampler, "LogUniform")
+
+
+def read_domain(path: str, domain: Any) -> Any:
+    """Return a domain as a ``Range``, or as a choice is written in YAML."""
     if is_a(domain, "Categorical"):
         return {"choice": list(domain.categories)}
     sampler, step = domain.get_sampler(), None
     if is_a(sampler, "Quantized"):
         sampler, step = sampler.get_sampler(), sampler.q
-    if not (is_a(sampler, "Uniform") or is_a(sampler, "LogUniform")):
+    if not has_range(domain):
         raise ConfigError(
             f"sweep.over.{path} is a space of Ray Tune without a range, which tables and figures need. Use "
             "tune.uniform, loguniform, randint, lograndint, one of their q forms, choice or grid_search."
