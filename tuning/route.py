@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from typing import Literal
 
-from raysim.core.placement import Placement
+from raysim.core.machine.cores import cores
+from raysim.core.placement import IN_JOB, Placement
 from raysim.core.plugin import ConfigError
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
 
@@ -38,7 +40,8 @@ def choose_route(
     if feature:
         return "tune"
     if block.how == "tune":
-        return "ray" if block.search == "adaptive" else "tune"
+        # Releases ran such a search in Ray's processes, whose actors can share cores. Ray Tune would refuse it.
+        return "ray" if block.search == "adaptive" and _exceeds_machine(place) else "tune"
     is_one_batch = block.search != "adaptive" and not is_variant
     if block.how == "auto" and is_one_batch and _is_distributed(block, place, hardware):
         return "tune"
@@ -57,6 +60,13 @@ def _feature_of_tune(block: SweepConfig) -> str:
     if block.is_proposed:
         return f"the search {getattr(block.search, 'kind', block.search)}"
     return ""
+
+
+def _exceeds_machine(place: Placement) -> bool:
+    """Return whether a run is to train on this machine, and reserves more CPUs than it has."""
+    if place.address is not None or IN_JOB in os.environ:
+        return False
+    return (place.actors * place.cpus_per_actor or place.process_cpus) > cores()
 
 
 def _is_distributed(block: SweepConfig, place: Placement, hardware: Hardware) -> bool:

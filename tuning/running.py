@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from raysim.files.kept_inputs import Changed
 from raysim.report.judging import budget_of, rows_of
+from raysim.runtime.jobs import checkpoints
 from raysim.runtime.jobs.calls import error_text
 from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.jobs.searches import Search
@@ -88,6 +89,10 @@ def _run_in_tune(sweep: OpenSweep, runner: Runner) -> None:
     definition = sweep.definition
     for point, seed in itertools.product(definition.known_points(), definition.seeds):
         sweep.lengths.length_of(point, seed)  # once, and not in every process
+    if definition.sampler and any((sweep.folder.path / checkpoints.FOLDER).glob("*")):
+        # Ray Tune cannot continue a stage that began without it, as all did in earlier releases.
+        _run_batch(sweep, runner, sweep.ask())
+        checkpoints.remove_checkpoints(sweep.folder.path)
     runner.release()
     # Lengths of further configurations must not wait for resources that the trials hold.
     with Runner().active():
@@ -96,8 +101,12 @@ def _run_in_tune(sweep: OpenSweep, runner: Runner) -> None:
 
 def _run_stages(sweep: OpenSweep, runner: Runner) -> None:
     while batch := sweep.ask() or _ask_after_special_cases(sweep, runner):
-        stacks = stacks_of(sweep, {proposal.key for proposal in batch}, sweep.watch.once, runner.hardware)
-        runner.each(functools.partial(_run_stack, sweep, runner), stacks)
+        _run_batch(sweep, runner, batch)
+
+
+def _run_batch(sweep: OpenSweep, runner: Runner, batch: list[Proposal]) -> None:
+    stacks = stacks_of(sweep, {proposal.key for proposal in batch}, sweep.watch.once, runner.hardware)
+    runner.each(functools.partial(_run_stack, sweep, runner), stacks)
 
 
 def _ask_after_special_cases(sweep: OpenSweep, runner: Runner) -> list[Proposal]:

@@ -77,8 +77,7 @@ class SweepConfig(Plugin):
             do Ray Tune's searchers.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
         how: "population" vectorises the runs without Ray Tune; "tune" uses it. "auto" takes Ray Tune for schedulers
-            and its searchers, and for a grid without variants that needs Ray. With "tune", an adaptive search uses
-            Ray's processes directly.
+            and its searchers, and for a grid without variants that needs Ray.
         chunk: maximum number of runs in a vectorised group; with 1 they equal single runs.
         reports: maximum number of reports from a trial to Ray Tune.
         gpus: GPUs, or a fraction of one, for each Ray Tune trial that computes in its own process; 0 for CPUs. If not

@@ -24,6 +24,8 @@ CLUSTER = {"address": "auto"}
         ({}, {"actors": 2}, "tune", "either"),
         ({}, CLUSTER, "tune", "ray"),
         ({"search": "adaptive"}, CLUSTER, "ray", "ray"),
+        ({"search": "adaptive", "how": "tune"}, {}, "tune", "tune"),
+        ({"search": "adaptive", "how": "tune"}, {"actors": 2, "cpus_per_actor": 1000}, "ray", "ray"),
     ],
 )
 def test_the_route_follows_from_the_fields(fields, placement, alone, as_variant):

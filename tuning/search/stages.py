@@ -141,6 +141,10 @@ class StagedSearch:
         extra = self.state.refinement.extra_runs if self.state.refinement else []
         return of_all + of_finalists + extra
 
+    def has_result(self, key: Key) -> bool:
+        """Return whether it has been told of a run. Failures from before it was resumed do not count."""
+        return key in self._results
+
     def is_refinement(self, key: Key) -> bool:
         """Return whether a run that is due belongs to the refinement. Stored runs must say so."""
         return self.state.refinement is not None and key not in self.state.refinement.earlier

@@ -6,7 +6,7 @@ import contextlib
 import json
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +25,7 @@ from ..results.progress import Watch
 from ..spaces import label
 from .judging import JUDGED
 from .supervision import Supervisor
-from .trial_work import identity, members_of, values_of
+from .trial_work import Units, identity, member_values, members_of, values_of
 
 Keep = Callable[..., None]
 """Is called with runs that have ended together."""
@@ -41,6 +41,11 @@ def send_results_to(sink: Sink) -> Iterator[None]:
         yield
     finally:
         _sinks.remove(sink)
+
+
+def current_sink() -> Sink | None:
+    """Return the sink of the sweep that runs in this process, if one does."""
+    return _sinks[-1] if _sinks else None
 
 
 def admits_more() -> bool:
@@ -69,6 +74,12 @@ class Recorder(tune.Callback):
         """Note a checkpoint."""
         for sink in _sinks:
             sink.supervisor.note_checkpoint(trial)
+
+    def on_step_begin(self, iteration: int, trials: list[Any], **info: Any) -> None:
+        """Count the trials that an adaptive search must wait for, also those from a snapshot."""
+        for sink in _sinks:
+            if sink.definition.sampler:
+                sink.unfinished = sum(not trial.is_finished() for trial in trials)
 
     def on_step_end(self, iteration: int, trials: list[Any], **info: Any) -> None:
         """Let the supervisor look at the trials."""
@@ -107,11 +118,20 @@ class Sink:
         keep: called with each run that ends.
         watch: the progress display.
         supervisor: ends the loop.
+        stages: the trials of each stage of an adaptive search. A stage is read once the last one's runs are kept.
     """
 
     def __init__(
-        self, definition: SweepDefinition, kept: list[Run], keep: Keep, watch: Watch, supervisor: Supervisor
+        self,
+        definition: SweepDefinition,
+        kept: list[Run],
+        keep: Keep,
+        watch: Watch,
+        supervisor: Supervisor,
+        stages: Iterable[Units] = (),
     ) -> None:
+        self.stages = iter(stages)
+        self.unfinished = 0
         self.supervisor = supervisor
         self.definition = definition
         self.keep = keep
@@ -170,7 +190,7 @@ class Sink:
         self._close(trial)
         seed = int(self._point(trial)["seeds"])
         seconds = self._seconds(trial)
-        points = self.definition.initial_points
+        points = member_values(self._point(trial), self.definition)
         each = seconds / max(1, len(curves))
         self._keep(
             *(Run(int(i), seed, points[int(i)], status_of(rows), rows, each) for i, rows in curves.items())

@@ -23,6 +23,7 @@ from raysim.files.file_systems import reason
 from raysim.report.judging import number
 from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import capacity, driver_node, ray_internals, reserving
+from raysim.runtime.jobs.hardware import MOST_PROCESSES
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.runtime.snapshot import snapshot
 from raysim.stored import storage
@@ -40,6 +41,7 @@ from .judging import JUDGED, AshaByRound, MedianByRound, objective, scheduler_va
 from .recovery import LastingPBT, retry_lost_trials
 from .schedulers import PBT, Asha, Median, tenth
 from .supervision import Supervisor
+from .sweep_stages import SweepStages, matches_proposals, record_proposals
 from .trainable import SweepTrial
 from .trial_room import (
     bundles_of,
@@ -47,7 +49,7 @@ from .trial_room import (
     require_room as require_room,
     resources as resources,
 )
-from .trial_work import identity, values_of
+from .trial_work import Units, identity, values_of
 
 
 def _scheduler(definition: SweepDefinition) -> TrialScheduler | None:
@@ -136,7 +138,8 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
         return
     join_cluster(definition, hardware)
     root = sweep.folder.path.resolve()
-    if storage.text(root / NAME, RECORDS) not in (None, digest):
+    has_turned = definition.sampler is not None and not matches_proposals(sweep, root / NAME)
+    if (root / NAME).exists() and (has_turned or storage.text(root / NAME, RECORDS) not in (None, digest)):
         shutil.rmtree(root / NAME)
     tried = {run.key for run in kept if run.status != "failed"}
 
@@ -145,7 +148,7 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
         sweep.keep(*runs)
 
     with driver_node.serve_files() as driver:
-        fit = functools.partial(_fit, sweep, root, keep_as_tried, driver, hardware)
+        fit = functools.partial(_fit, sweep, root, keep_as_tried, tried, driver, hardware)
         if tune.Tuner.can_restore(str(root / NAME)):
             try:
                 fit([])
@@ -156,19 +159,31 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
                 )
             else:
                 # Else the snapshot has trials as ended that were never stored.
-                if len(kept) >= (len(sweep.search.due) or sweep.search.total):
+                if _has_tried_all(sweep):
                     return
-        for units in _passes(sweep, tried, hardware):
+        # An adaptive search has one loop, whose searcher proposes the trials.
+        for units in [[]] if definition.sampler else _passes(sweep, tried, hardware):
             shutil.rmtree(root / NAME, ignore_errors=True)
             (root / NAME).mkdir(exist_ok=True)
             storage.write(root / NAME / RECORDS, digest)
             fit(units)
 
 
-def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Iterator[list[dict[str, Any]]]:
-    """Yield the trials of one loop of Ray Tune after the other: stacks, and then alone the runs of those that failed.
+def _stages(sweep: OpenSweep, tried: set[Key], hardware: Hardware) -> Iterator[Units]:
+    """Yield the trials of an adaptive search, in batches. The runs of each must be kept before the next is read."""
+    while True:
+        # The search also has results that came from no trial, such as runs kept from an earlier search.
+        tried.update(filter(sweep.search.has_result, sweep.search.due))
+        record_proposals(sweep, sweep.folder.path / NAME)
+        yield from _passes(sweep, tried, hardware)
+        if not sweep.add_stage():
+            return
 
-    ``tried`` are the runs that need no trial; they grow with each loop. A search has no trials in advance.
+
+def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Iterator[Units]:
+    """Yield the trials that are due, in batches: stacks, and then alone the runs of those that failed.
+
+    ``tried`` are the runs that need no trial; they grow with each batch. Tune's searchers have no trials in advance.
     """
     definition = sweep.definition
     if not definition.one_trial_per_seed:
@@ -176,24 +191,37 @@ def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Ite
         return
 
     def alone(trial: int, seed: int) -> dict[str, Any]:
-        return {"trial": trial, "seeds": str(seed)} | definition.initial_points[trial]
+        return {"trial": trial, "seeds": str(seed)} | sweep.search.points[trial]
 
     if not definition.base.placement.actors:
         stacks = stacks_of(sweep, set(sweep.search.due).difference(tried), sweep.watch.once, hardware)
         if any(len(keys) > 1 for keys in stacks):
-            yield [_stack_unit(keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks]
+            yield [_stack_unit(sweep, keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks]
     if left := [alone(*key) for key in sweep.search.due if key not in tried]:
         yield left
 
 
-def _stack_unit(keys: Sequence[Key]) -> dict[str, Any]:
+def _stack_unit(sweep: OpenSweep, keys: Sequence[Key]) -> dict[str, Any]:
     """A stack as Ray Tune gets it."""
     first, seed = keys[0]
-    return {"trial": first, "seeds": str(seed), "stack": ",".join(str(i) for i, _ in keys)}
+    unit = {"trial": first, "seeds": str(seed), "stack": ",".join(str(i) for i, _ in keys)}
+    if sweep.definition.sampler:  # the trial's definition has only the first stage
+        unit["stack_values"] = json.dumps([sweep.search.points[i] for i, _ in keys])
+    return unit
+
+
+def _has_tried_all(sweep: OpenSweep) -> bool:
+    """Return whether all runs have ended or failed."""
+    if sweep.definition.sampler is None:
+        return len(sweep.runs) >= (len(sweep.search.due) or sweep.search.total)
+    sweep.ask()  # goes through the stages whose runs are stored
+    return sweep.search.has_ended
 
 
 def _is_complete(sweep: OpenSweep) -> bool:
     """Return whether all runs have ended. A search may hold more configurations than it is asked for."""
+    if sweep.definition.sampler:  # it asks again for runs that had failed before it was resumed
+        return _has_tried_all(sweep)
     groups = group_by_trial(sweep.runs).values()
     ended = [sum(run.status != "failed" for run in runs) for runs in groups]
     return sum(ended) >= sweep.search.total and all(count == len(sweep.definition.seeds) for count in ended)
@@ -207,9 +235,10 @@ def _fit(
     sweep: OpenSweep,
     root: Path,
     keep: Keep,
+    tried: set[Key],
     driver: driver_node.DriverNode,
     hardware: Hardware,
-    units: list[dict[str, Any]],
+    units: Units,
 ) -> None:
     """Run Ray Tune's loop, from its snapshot if there is one, and else for these trials."""
     definition = sweep.definition
@@ -218,7 +247,7 @@ def _fit(
     seconds = definition.base.placement.wait
     wait = reserving.Wait(bundles_of(definition, hardware), seconds, watch.say, "A trial of this sweep")
     supervisor = Supervisor(wait, definition.block.concurrent)
-    sink = Sink(definition, kept, keep, watch, supervisor)
+    sink = Sink(definition, kept, keep, watch, supervisor, _stages(sweep, tried, hardware))
     made = trainable(definition, kept, driver, hardware, lengths=sweep.lengths.known)
     path = str(root / NAME)
     restored = tune.Tuner.can_restore(path)
@@ -281,7 +310,7 @@ def trainable(
     )
 
 
-def _units(definition: SweepDefinition, ended: Collection[str]) -> list[dict[str, Any]]:
+def _units(definition: SweepDefinition, ended: Collection[str]) -> Units:
     """Configurations as a scheduler of Ray Tune gets them."""
     seeds = ",".join(map(str, definition.seeds))
     units = [{"trial": i, "seeds": seeds} | point for i, point in enumerate(definition.initial_points)]
@@ -316,11 +345,15 @@ def _tuner(
     root: Path,
     kept: list[Run],
     made: type[tune.Trainable],
-    units: list[dict[str, Any]],
+    units: Units,
     hardware: Hardware,
 ) -> tune.Tuner:
     """A new tuner of a trainable."""
-    if definition.initial_points:
+    if definition.sampler:
+        search = SweepStages("objective", definition.mode)
+        samples = -1
+        point = {}
+    elif definition.initial_points:
         search = None
         samples = 1
         point = tune.grid_search(units)
@@ -360,6 +393,8 @@ def folder_name(trial: Any) -> str:
     """Return a short name for a trial's folder."""
     point = trial.config["point"]
     number = point["trial"] if point["trial"] >= 0 else trial.trial_id
+    if "stack_values" in point:  # if it fails, its first run follows alone in the same loop
+        number = f"{number}-stack"
     first, *others = str(point["seeds"]).split(",")
     return f"{number}-seed-{first}" + (f"-to-{others[-1]}" if others else "")
 
@@ -389,6 +424,8 @@ def _tune_options(definition: SweepDefinition) -> Iterator[None]:
     # Without this option, a search has one trial that waits for room.
     if not definition.initial_points and _PENDING not in os.environ:
         options[_PENDING] = str(definition.block.concurrent or definition.block.sample_count)
+    elif definition.sampler and _PENDING not in os.environ:
+        options[_PENDING] = str(definition.block.concurrent or MOST_PROCESSES)
     before = {name: os.environ[name] for name in options if name in os.environ}
     os.environ.update(options)
     try:

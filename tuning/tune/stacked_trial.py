@@ -18,7 +18,7 @@ from ..population.population import StackRun, describe_failure, describe_stack
 from ..records import status_of
 from ..run_checks import require_metric
 from .judging import objective, rounds_per_report, worst
-from .trial_work import TrialContext, members_of
+from .trial_work import TrialContext, member_values, members_of
 
 
 class StackedTrial:
@@ -37,7 +37,7 @@ class StackedTrial:
         self._worker = worker
         self._definition = worker.definition
         self._members = members_of(point)
-        values = [self._definition.initial_points[number] for number in self._members]
+        values = member_values(point, self._definition).values()
         self._run = StackRun([worker.simulation(each, int(point["seeds"])) for each in values])
         self._log = EventLog()
         self.save = self._run.save
@@ -66,7 +66,9 @@ class StackedTrial:
             return self._result([])
         curves = [rows_of(metrics_table(rows, False)) for rows in self._run.curves]
         runs = json.dumps(dict(zip(self._members, curves, strict=True)))
-        return self._result([describe_stack(simulations)]) | {"done": True, "runs": runs}
+        # An adaptive search vectorises runs in every stage, so that is not reported.
+        notes = [] if self._definition.sampler else [describe_stack(simulations)]
+        return self._result(notes) | {"done": True, "runs": runs}
 
     def _result(self, notes: list[str]) -> dict[str, Any]:
         definition = self._definition

@@ -37,7 +37,8 @@ class SweepTrial(tune.Trainable):
     """A configuration of a sweep, or a stack of them.
 
     ``config["point"]`` has the ``seeds`` as text, and the configuration's number (``trial``) and its coded values by
-    field. For a stack it has the numbers of all configurations as text (``stack``), and no values.
+    field. For a stack it has the numbers of all configurations as text (``stack``); in an adaptive search, it also has
+    their values as JSON (``stack_values``).
     """
 
     def setup(

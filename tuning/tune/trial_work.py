@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from ..definition import SweepDefinition
     from ..run_lengths import RunLengths
 
-NOT_VALUES = ("trial", "seeds", "stack")
+NOT_VALUES = ("trial", "seeds", "stack", "stack_values")
+Units = list[dict[str, Any]]
+"""The points of some trials; see ``SweepTrial``."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +54,13 @@ def values_of(point: dict[str, Any]) -> dict[str, Any]:
 def members_of(point: dict[str, Any]) -> list[int]:
     """Return the numbers of the configurations in a stack; [] if the trial is none."""
     return [int(number) for number in point["stack"].split(",")] if "stack" in point else []
+
+
+def member_values(point: dict[str, Any], definition: SweepDefinition) -> dict[int, dict[str, Any]]:
+    """Return the coded values of the configurations in a stack, by their numbers."""
+    if "stack_values" in point:
+        return dict(zip(members_of(point), json.loads(point["stack_values"]), strict=True))
+    return {number: definition.initial_points[number] for number in members_of(point)}
 
 
 def identity(point: dict[str, Any]) -> str:
