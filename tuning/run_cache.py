@@ -123,17 +123,27 @@ class RunCache:
         self.tidy()
         return [metrics_of(found[i]) for i in range(len(simulations))]
 
-    def outcomes(self, simulations: Sequence[Simulation], runner: Runner) -> list[Outcome]:
+    def outcomes(
+        self,
+        simulations: Sequence[Simulation],
+        runner: Runner,
+        may_stack: bool = True,
+        may_divide: bool = False,
+    ) -> list[Outcome]:
         """Return the metrics or the error of each experiment, in order. Only those without stored metrics run.
+
+        Args:
+            simulations: the experiments.
+            runner: that of the job.
+            may_stack: False to train each alone.
+            may_divide: as for ``run_stack``.
 
         Raises:
             ConfigError: an experiment exists only in Python and cannot be stored, or the disk is full.
         """
-        runs = [
-            PlannedRun(i, each, self._text(each) if self.folder else "") for i, each in enumerate(simulations)
-        ]
+        texts = [self._text(each) if self.folder else "" for each in simulations]
         kept = self._cached_files() if self.folder else {}
-        read = {i: self._read(text, each, kept) for i, each, text in runs if self.folder}
+        read = {i: self._read(texts[i], each, kept) for i, each in enumerate(simulations) if self.folder}
         found: dict[int, Outcome] = {i: table for i, table in read.items() if table is not None}
         if found and not self.found and self.tell:
             self.tell(f"Some runs are taken from {self.shown}; --fresh repeats them.")
@@ -141,14 +151,20 @@ class RunCache:
 
         def keep(ended: dict[int, Outcome], _: float) -> None:
             found.update(ended)
-            tables = {runs[i].identity: each for i, each in ended.items() if isinstance(each, pd.DataFrame)}
+            tables = {texts[i]: each for i, each in ended.items() if isinstance(each, pd.DataFrame)}
             if self.folder:
                 self._write(tables, runner.hardware.device_of(simulations[0].placement))
 
-        left = [run for run in runs if run.key not in found]
-        stacks = [[left[i] for i in group] for group, _ in stackable_groups([run.simulation for run in left])]
-        runner.each(lambda stack: run_stack(runner, stack, Store(keep, self.folder)), stacks)
-        return [found[run.key] for run in runs]
+        # Equal experiments may train side by side, so each needs its own checkpoint.
+        identities = [text + "\n" * texts[:i].count(text) for i, text in enumerate(texts)]
+        left = [PlannedRun(i, each, identities[i]) for i, each in enumerate(simulations) if i not in found]
+        stacks = [[run] for run in left]
+        if may_stack:
+            groups = stackable_groups([run.simulation for run in left])
+            stacks = [[left[i] for i in group] for group, _ in groups]
+        store = Store(keep, self.folder)
+        runner.each(lambda stack: run_stack(runner, stack, store, may_divide=may_divide), stacks)
+        return [found[i] for i in range(len(simulations))]
 
     def device(self) -> str:
         """Return the kind of device that a stored run has trained on; "" if none says so."""

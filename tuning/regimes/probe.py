@@ -62,7 +62,6 @@ from raysim.study.variants import naming_variant, require_few, variant
 
 from ..earlier.probes import EarlierTrials
 from ..earlier.runs import warn_of_earlier_costs
-from ..population import stackable_groups
 from ..records import in_common
 from ..run_cache import RunCache
 from ..search.declared import with_starting_values
@@ -81,6 +80,7 @@ from .regimes_config import (
     with_every_evaluation,
 )
 from .result import Finding, RegimesResult
+from .stages import is_wide, work_of
 from .theory import Theory, theory
 from .trials import Measure
 from .value_search import COLD, spaces_of
@@ -241,9 +241,10 @@ class Regimes:
 
         def search(label: str, runner: Runner) -> None:
             found = self.findings[label] = findings[label]
-            variant = VariantSearch(
-                found, self._experiments, functools.partial(cache.outcomes, runner=runner), earlier
+            run_all = functools.partial(
+                cache.outcomes, runner=runner, may_stack=not is_wide(self.block), may_divide=not self._on_grid
             )
+            variant = VariantSearch(found, self._experiments, run_all, earlier)
             variant.run(lambda value, line: tell and tell(f"{label}, {self.block.along} {value}: {line}"))
             steps: list[Callable[[], None]] = [functools.partial(self._judge, found, runner)]
             steps += [variant.fit_laws] if self.block.predict or not self._on_grid else []
@@ -264,17 +265,8 @@ class Regimes:
                 yield CUT
 
     def _work_of(self, found: Finding, cache: RunCache) -> ManyRuns:
-        block, place = self.block, found.simulation.placement
-        work = ManyRuns(place, self._first_stacks(found), block.steps.log_grid[2] * block.seeds)
-        return dataclasses.replace(
-            work, began_on=cache.device(), concurrent=block.concurrent, reused=block.seeds
-        )
-
-    def _first_stacks(self, found: Finding) -> Iterator[list[Simulation]]:
-        """Yield the stacks with which the search begins at each value, but for their settings."""
-        for value in self.block.values:
-            runs = [self._first_run(found, value)] * self.block.steps.log_grid[2]
-            yield from [[runs[i] for i in group] for group, _ in stackable_groups(runs)] * self.block.seeds
+        first_runs = [self._first_run(found, value) for value in self.block.values]
+        return dataclasses.replace(work_of(self.block, first_runs, self._on_grid), began_on=cache.device())
 
     def _first_run(self, found: Finding, value: float) -> Simulation:
         own = {p: space.encode_value(field_at(found.simulation, p)[1]) for p, space in found.spaces.items()}

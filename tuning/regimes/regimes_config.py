@@ -72,7 +72,7 @@ class RegimesConfig(Plugin):
         variants: experiments to compare, as changes to this one.
         over: the fields to tune at each value: paths, or spaces by path as in a sweep. By default those of a tuned
             study; but only the learning rate, by the grid ``steps``, along a short name to a target, without
-            ``trials`` and ``predict``.
+            ``trials``, ``predict`` and ``at_once``.
         trials: configurations to try at each value, and at the first three more for each field. By default 16 for one
             field, and 14 more for each further one.
         budget: a cost and its limit, such as ``{rounds: 100}`` or ``{tokens_seen: 1e7}``. The measure is then the
@@ -83,6 +83,9 @@ class RegimesConfig(Plugin):
         tolerance: the share of the cost, loss or error that the settings of a law may lose against tuned ones; trials
             that lose less enter the law. None takes it from the noise of the seeds.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
+        at_once: trials that the search at a value proposes at once; 3 by default. More are for a large machine: each
+            run then has its own process, and a single field is tuned at two values side by side. Unlike
+            ``concurrent``, it changes the trials.
     """
 
     values: tuple[Count | Positive, ...]
@@ -107,12 +110,13 @@ class RegimesConfig(Plugin):
     law: Literal["auto", "saturating", "power"] = "auto"
     tolerance: Positive | None = None
     concurrent: Count | None = None
+    at_once: Count | None = None
 
     def check(self) -> None:
         """Refuse values that do not increase, metrics that cannot be targets, and fields that do not go together."""
         self._check_measure()
         if self.steps != Grid() and (
-            self.over or self.trials or self.axis not in PATHS or self.target is None
+            self.over or self.trials or self.at_once or self.axis not in PATHS or self.target is None
         ):
             raise ConfigError(
                 f"steps is a grid for the learning rate alone, along {', '.join(PATHS)} and to a target. Leave it out: "
@@ -244,7 +248,8 @@ def searches_grid(block: RegimesConfig, simulations: Iterable[Simulation]) -> bo
     """
     if block.steps != Grid():
         return True
-    is_newer = block.over or block.trials or block.predict or block.target is None or block.along not in PATHS
+    has_newer_field = block.over or block.trials or block.predict or block.at_once
+    is_newer = has_newer_field or block.target is None or block.along not in PATHS
     has_cost = block.cost in (None, "iterations", "rounds", "sim_seconds")
     return not is_newer and has_cost and not any(_why_no_grid(block, each) for each in simulations)
 

@@ -15,6 +15,7 @@ import pandas as pd
 from raysim.core.plugin import ConfigError
 from raysim.privacy.planned import plans_noise
 from raysim.report import judging
+from raysim.runtime.jobs.runner import current_runner
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at, label
 
@@ -28,6 +29,7 @@ from ..search.declared import fields_to_tune, neutral_values
 from ..search.scores import with_misses
 from ..spaces import Listed, Space
 from .regimes_config import RegimesConfig
+from .stages import stage_size, waves_of
 from .trials import Measure, Point, Trial
 
 Found = list[tuple[float, list[Trial]]]
@@ -258,15 +260,21 @@ class AxisSearch:
     def each_value(self, report: Callable[[float, str], object]) -> Iterator[tuple[float, list[Trial]]]:
         """Yield each value of the axis with its trials, the best first."""
         found: Found = []
-        for value in self._block.values:
+
+        def tune(value: float) -> list[Trial]:
             search = self.search_at(value, found)
             while batch := search.ask():
                 search.tell(self._train(value, batch))
                 if not search.is_lengthening:
                     report(value, search.describe_progress())
-            if math.isfinite(search.ranked[0].score):
-                found.append((value, search.ranked))
-            yield value, search.ranked
+            return search.ranked
+
+        for wave in waves_of(self._block, len(self._spaces)):
+            # Results count only once the whole wave has ended, so no trial depends on which value ends first.
+            for value, ranked in zip(wave, current_runner().each(tune, wave), strict=True):
+                if math.isfinite(ranked[0].score):
+                    found.append((value, ranked))
+                yield value, ranked
 
     def search_at(self, value: float, found: Found) -> ValueSearch:
         """Return the search at a value, which starts from the results at smaller ones."""
@@ -287,7 +295,13 @@ class AxisSearch:
             return is_on and self._runner.admits(value, point)
 
         sampler = AdaptiveSearch(
-            spaces, start, seed=0, admits=admits, neutral=self._neutral, leads=self._leads(value, found)
+            spaces,
+            start,
+            seed=0,
+            admits=admits,
+            neutral=self._neutral,
+            leads=self._leads(value, found),
+            at_once=stage_size(block, count),
         )
         search = ValueSearch(
             block,

@@ -1,0 +1,61 @@
+"""Which trials of a search of regimes go side by side. That depends on its block, and never on the hardware."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.simulation import Simulation
+
+from ..population.limits import stackable_groups
+from ..search.adaptive import STAGE
+from .regimes_config import RegimesConfig
+
+VALUES_AT_ONCE = 2
+
+
+def is_wide(block: RegimesConfig) -> bool:
+    """Return whether a search proposes more trials at once than the default. Each of its runs then trains alone."""
+    return (block.at_once or STAGE) > STAGE
+
+
+def stage_size(block: RegimesConfig, trials: int) -> int:
+    """Return how many of a value's trials are proposed at once. A single stage would never use the model."""
+    return min(block.at_once or STAGE, max(STAGE, (trials + 1) // 2))
+
+
+def waves_of(block: RegimesConfig, fields: int) -> list[Sequence[float]]:
+    """Return the values in the groups that are tuned side by side, starting from the results of earlier groups.
+
+    With several fields, a search needs the results of its nearest neighbour: without them it predicts worse.
+    """
+    size = VALUES_AT_ONCE if is_wide(block) and fields == 1 else 1
+    later = [block.values[first : first + size] for first in range(1, len(block.values), size)]
+    return [block.values[:1], *later]
+
+
+def stack_sizes(block: RegimesConfig, runs: Sequence[Simulation]) -> list[int]:
+    """Return the sizes of the stacks in which some trials train on all seeds, given a run of each."""
+    if is_wide(block):
+        return [1] * len(runs) * block.seeds
+    return [len(group) for group, _ in stackable_groups(runs)] * block.seeds
+
+
+def work_of(block: RegimesConfig, first_runs: Sequence[Simulation], is_on_grid: bool) -> ManyRuns:
+    """Return the work of a variant for the choice of hardware, given a run at each value."""
+    rates = block.steps.log_grid[2]
+    size = rates if is_on_grid else stage_size(block, block.trial_count)
+    stages = 1 if is_on_grid else max(1, block.trial_count // size)
+
+    def stacks() -> Iterable[list[Simulation]]:
+        for run in first_runs:
+            yield from [[run] * stacked for stacked in stack_sizes(block, [run] * size)] * stages
+
+    trials = max(rates, VALUES_AT_ONCE * (block.at_once or STAGE))
+    return ManyRuns(
+        first_runs[0].placement,
+        stacks(),
+        runs=trials * block.seeds,
+        concurrent=block.concurrent,
+        reused=block.seeds,
+    )
