@@ -91,7 +91,9 @@ def plan(
         if clients or calibration:
             raise config_error("--clients and --calibration are for single experiments. Leave them out.")
         parts, concurrent = many_runs.read_parts(text(experiment), overrides or [], expand_home(experiment))
-        per_node = actors or predicting.actors_per_node(parts[0].experiment, where, actors_per_gpu)
+        per_node = actors
+        if actors_per_gpu > 1:
+            per_node = actors or predicting.actors_per_node(parts[0].experiment, where, actors_per_gpu)
         job = many_runs.predict_job(parts, concurrent, where, per_node, speed, tell)
         typer.echo(format.dumps(job.as_json(), indent=1) if json else job.table().text())
         return

@@ -3,7 +3,8 @@
 measuring.py    measures a few rounds on this machine; shortened.py cuts long ones, unlimited.py lifts their limits
 machines.py     the machines of a cluster
 predicting.py   scales the measurements to a cluster; h200.py models one GPU from counted operations
-many_runs.py    the runs and hours of a study, a sweep or a search of regimes
+many_runs.py    the runs and hours of a study, a sweep or a search of regimes; run_costs.py measures its runs
+replay.py       plays its stages through the scheduler, on the clock of virtual_clock.py
 dry_run.py      tries a paper's experiments briefly, and predicts their time
 check.py        compares predictions with measured rounds
 table.py        predicts one experiment on clusters of many sizes

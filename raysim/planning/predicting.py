@@ -183,10 +183,11 @@ def in_one_process(simulation: Simulation, facts: Calibration, cohort: int | Non
     cohort = cohort or simulation.cohort_size(facts.clients)
     grown = cohort / facts.cohort if simulation.rule.waits else 1.0
     round_s = facts.round.work_s * grown + facts.round.coordinator_s
-    return simulation.rounds * round_s + _evaluations(simulation) * facts.evaluation_s
+    return simulation.rounds * round_s + count_evaluations(simulation) * facts.evaluation_s
 
 
-def _evaluations(simulation: Simulation) -> int:
+def count_evaluations(simulation: Simulation) -> int:
+    """Return the evaluations of a run, with the one before its first round."""
     return 1 + math.ceil(simulation.rounds / simulation.evaluate_every)
 
 
@@ -241,7 +242,9 @@ class _Case:
         evaluation_s = facts.evaluation_s * self._slowest(facts.chunks) + facts.calls.call_s
         evaluation_s += facts.calls.actor_s * min(facts.chunks, self.actors)
         data_s = cluster.nodes * self.sizes.data / _rate(cluster.head) if cluster.head else 0.0
-        whole_s = facts.calls.start_s + data_s + sim.rounds * cost.seconds + _evaluations(sim) * evaluation_s
+        whole_s = (
+            facts.calls.start_s + data_s + sim.rounds * cost.seconds + count_evaluations(sim) * evaluation_s
+        )
         idle = max(0, self.actors - self.blocks)
         seconds = (cost.seconds, evaluation_s, whole_s)
         sizes = self.actors, idle, self.blocks, self.clients, self.cohort

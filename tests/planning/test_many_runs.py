@@ -1,16 +1,25 @@
 """``raysim plan`` counts the runs that a job then makes."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 import raysim as rs
-from raysim.planning.many_runs import JobForecast, JobPart
+from raysim.planning.many_runs import read_parts
+from raysim.planning.replay import Timeline, replay_stages
+from raysim.planning.run_costs import RunCosts
+from raysim.runtime.jobs import hardware
+from raysim.runtime.processes import Hardware
 from tests.commands import call
-from tests.tuning.parts import TEXT, tiny
+from tests.tuning.parts import TEXT
+from tests.tuning.regimes.speed_up import read_example, time_search
+from tuning.expected_work import Stage, parts_of_regimes
+from tuning.search.refinement import EXTRA_SEEDS
 
 AWS = str(Path(__file__).parents[2] / "cluster" / "aws.yaml")
+SECOND = RunCosts(1.0)
 BASE = TEXT.partition("sweep:")[0]
 STUDY = BASE + "study: {variants: {a: {}}, seeds: 2, tune: {trials: 5, recheck: 0}}"
 REGIMES = BASE + "regimes: {values: [2, 4, 8, 16], trials: 4, seeds: 1, budget: {rounds: 2}}"
@@ -46,11 +55,82 @@ def test_a_budget_and_concurrent_count(plan):
         "4",
     )
     assert (long["at_once"], short["at_once"]) == (4, 2)
-    assert long["work_hours"] > 500 * short["work_hours"]
+    assert long["work_hours"] > 100 * short["work_hours"]  # the short job is mostly the start of its runs
+
+
+def parts_of(text, *overrides):
+    return read_parts(text, list(overrides), Path("job.yaml"))[0]
+
+
+def replay(stages, workers, costs=SECOND, start_s=0.0, share=0.0):
+    for stage in stages:
+        stage.proposing_s = 0.0
+    return replay_stages(dict.fromkeys(stages, costs), Hardware(share=share, most=workers), start_s)
 
 
 def test_stages_limit_what_more_machines_gain():
-    hours = lambda at_once: JobForecast([JobPart("a", "a", tiny(), 12, 4)], [3600.0], at_once).as_json()[
-        "hours"
-    ]
-    assert [hours(n) for n in (1, 2, 100)] == [12, 6, 4]
+    first = Stage([1, 1, 1])
+    stages = [first, Stage([1, 1, 1], after=[first])]
+    assert [replay(stages, workers).seconds for workers in (1, 2, 100)] == [6, 4, 2]
+    assert replay(stages, 100, start_s=10) == Timeline(runs=6, seconds=12, work_s=6, peak=3)
+
+
+def test_a_stack_spreads_only_if_it_is_divisible_and_workers_are_free():
+    stages = [Stage([3], kind="adaptive")]
+    whole = RunCosts(1.0, stacked=5, stack_s=3.0)
+    divisible = replace(whole, is_divisible=True)
+    assert replay(stages, 3, whole).seconds == replay(stages, 2, divisible).seconds == 2
+    assert replay(stages, 3, divisible).seconds == 1
+
+
+def test_processes_on_one_gpu_take_turns_for_their_arithmetic():
+    grid = [Stage([4], kind="grid")]
+    assert replay(grid, 4, RunCosts(1.0, gpu_s=0.1), share=0.25).seconds == 1
+    assert replay(grid, 4, RunCosts(1.0, gpu_s=1.0), share=0.25).seconds == 4
+
+
+def test_a_wide_search_has_fewer_stages():
+    [usual] = parts_of(STUDY, "study.tune.trials=16")
+    [wide] = parts_of(STUDY, "study.tune.trials=16", "study.tune.at_once=8")
+    assert [sum(stage.stacks) for stage in usual.stages] == [4, 3, 3, 3, 3, 2]
+    assert [sum(stage.stacks) for stage in wide.stages] == [8, 8, 2]
+
+
+def test_a_method_waits_for_its_special_case_only_near_its_end():
+    study = "study: {variants: {general: {rule: FedAvgM}, special: {}}, tune: {trials: 8}}"
+    general, special = parts_of(BASE + study)
+    waits = [special.stages[-2] in stage.after for stage in general.stages]
+    assert waits.count(True) == 1
+    assert not waits[0]
+
+
+def test_a_noisy_search_is_refined():
+    [part] = parts_of(BASE + "study: {variants: {a: {}}, seeds: 2, tune: true}")
+    assert EXTRA_SEEDS in [len(stage.stacks) for stage in part.noisy_stages]
+    assert EXTRA_SEEDS not in [len(stage.stacks) for stage in part.stages]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("at_once", [3, 6])
+def test_regimes_take_as_long_as_the_real_search_on_the_virtual_clock(tmp_path, at_once):
+    probe = read_example(tmp_path, f"regimes.at_once={at_once}", "regimes.seeds=1")
+    stages = [stage for part in parts_of_regimes(probe) for stage in part.stages]
+    assert replay(stages, 7).seconds == time_search(probe, 7, lambda _, runs: runs)
+
+
+@pytest.mark.slow
+def test_the_local_pool_counts_if_the_job_is_worth_it(plan, monkeypatch):
+    monkeypatch.setattr(hardware, "usable_cores", lambda: 2)
+    assert plan(STUDY)["at_once"] == 1
+    long = plan(STUDY, "rounds=100000", "placement.device=cpu")
+    assert long["at_once"] == 2
+    assert 1 < long["mean_at_once"] < 2
+
+
+@pytest.mark.slow
+def test_a_gpu_is_shared_if_the_job_uses_it(plan):
+    job = BASE + "study: {variants: {a: {}}, seeds: 8}", "--cluster", AWS, "--cpus", "8"
+    assert plan(*job)["gpu_share"] == 0
+    shared = plan(*job, "placement.device=cuda")
+    assert (shared["at_once"], shared["gpu_share"]) == (4, 0.25)
+    assert plan(*job, "placement.device=cuda", "--actors-per-gpu", "2")["at_once"] == 2

@@ -214,9 +214,9 @@ def _needs_ray(job: ManyRuns) -> bool:
     return job.route in ("ray", "tune") or on_workers(job.placement)
 
 
-def _weigh_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
-    """Return the hardware of a job that has found GPUs, and may choose its shares of them."""
-    kinds = find_kinds(job.all_stacks)
+def count_shares(job: ManyRuns, kinds: list[Kind], number: int, cores_each: float) -> tuple[int, bool]:
+    """Return the processes for each of so many GPUs, or 0 if CPUs are faster; and whether a run alone takes one."""
+    gpus = _Gpus(number, cores_each)
     width = min(job.limit, math.ceil(job.runs * len(job.all_stacks) / sum(map(len, job.all_stacks))))
     # Ray fills one GPU before the next, so there must be work for every share.
     wanted = min(math.ceil(width / gpus.number), job.limit // gpus.number, MOST_SHARING)
@@ -229,9 +229,19 @@ def _weigh_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
     if may_stay and sum(work.rounds * work.times.on_gpu for work in works) < WORTH:
         sharing = 1
     if may_choose and not _is_worth_gpus(job, works, gpus, width, sharing):
+        sharing = 0
+    return sharing, any(work.chooses_gpu for work in works)
+
+
+def _weigh_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
+    """Return the hardware of a job that has found GPUs, and may choose its shares of them."""
+    kinds = find_kinds(job.all_stacks)
+    sharing, chooses_gpu = count_shares(job, kinds, gpus.number, gpus.cores_each)
+    may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
+    if not sharing:
         tell("The runs train on the CPU: they have too little work for a GPU.")
-        return Hardware("cpu") if any(work.chooses_gpu for work in works) else AS_PLACED
-    if may_choose and job.began_on == "cpu":
+        return Hardware("cpu") if chooses_gpu else AS_PLACED
+    if job.began_on == "cpu" and not job.asks_for_gpus:
         return _on_cpus("earlier runs trained on CPUs", tell)
     examine = functools.partial(_examine, kinds, job.seeds)
     if sharing > 1 or not may_stay:
