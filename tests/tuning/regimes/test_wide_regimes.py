@@ -1,0 +1,58 @@
+"""The field ``regimes.at_once``, on a virtual clock."""
+
+import pandas as pd
+import pytest
+
+from tests.tuning.parts import refused
+from tests.tuning.regimes.speed_up import WIDE, best_rate, read_example, time_search
+from tuning.regimes.regimes_config import read
+from tuning.regimes.stages import stage_size, waves_of
+
+BLOCK = {"values": [1, 2, 3, 4], "target": 0.1}
+SHORT = WIDE, "regimes.seeds=1", "regimes.trials=6", "regimes.values=[16, 24, 32, 48]"
+
+
+def trials_of(probe):
+    [found] = probe.findings.values()
+    return [(value, trial.point) for value, ranked in found.tried.items() for trial in ranked]
+
+
+def test_values_go_side_by_side_only_in_a_wide_search_of_one_field():
+    wide = read(BLOCK | {"at_once": 6})
+    assert waves_of(wide, fields=1) == [(1,), (2, 3), (4,)]
+    assert waves_of(wide, fields=2) == waves_of(read(BLOCK), fields=1) == [(1,), (2,), (3,), (4,)]
+
+
+def test_each_value_has_two_stages_or_more():
+    assert stage_size(read(BLOCK | {"at_once": 64}), trials=10) == 5
+
+
+def test_wrong_widths_are_refused():
+    with refused("at_once"):
+        read(BLOCK | {"at_once": 0})
+    with refused("steps is a grid"):
+        read(BLOCK | {"at_once": 6, "steps": {"log_grid": [0.5, 2, 3]}})
+
+
+def test_a_wide_search_keeps_many_workers_busy(tmp_path):
+    probe = read_example(tmp_path, WIDE)
+    chain = time_search(probe, 64, lambda _, runs: runs)
+    assert probe.findings["regimes"].trials / chain > 20
+    assert probe.predict(256).local.optimizer.lr == pytest.approx(best_rate(256), rel=0.2)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("blank_figures")
+def test_the_trials_depend_on_neither_workers_nor_interruptions(tmp_path):
+    serial = read_example(tmp_path, *SHORT)
+    time_search(serial, 1, lambda *_: 1.0)
+    parallel = read_example(tmp_path, *SHORT)
+    time_search(parallel, 64, lambda width, _: 1 / width, tmp_path / "runs")  # the larger value ends first
+    lost = sorted((tmp_path / "runs" / "tried").glob("*.parquet"))[::3]
+    for file in lost:
+        file.unlink()
+    resumed = read_example(tmp_path, *SHORT)
+    assert len(lost) <= time_search(resumed, 1, lambda *_: 1.0, tmp_path / "runs") < 2 * len(lost)
+    for probe in (parallel, resumed):
+        assert trials_of(probe) == trials_of(serial)
+        pd.testing.assert_frame_equal(probe.table(), serial.table())
