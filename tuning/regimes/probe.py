@@ -80,7 +80,7 @@ from .regimes_config import (
     with_every_evaluation,
 )
 from .result import Finding, RegimesResult
-from .stages import is_wide, work_of
+from .stages import is_wide, width_of, work_of
 from .theory import Theory, theory
 from .trials import Measure
 from .value_search import COLD, spaces_of
@@ -251,7 +251,11 @@ class Regimes:
             runner.each(lambda step: step(), steps)
 
         works = {label: self._work_of(found, cache) for label, found in findings.items()}
-        run_searches([Search(work, functools.partial(search, label)) for label, work in works.items()], tell)
+        width = width_of(self.block, self._on_grid)
+        searches = [
+            Search(work, functools.partial(search, label), width=width) for label, work in works.items()
+        ]
+        run_searches(searches, tell)
         for label in findings:  # in the order in which they were given
             self.findings[label] = self.findings.pop(label)
         cache.tidy()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from raysim.runtime.idle_workers import MIN_STAGES, Width
 from raysim.runtime.jobs.hardware import ManyRuns
 from raysim.simulation import Simulation
 
@@ -12,6 +13,7 @@ from ..search.adaptive import STAGE
 from .regimes_config import RegimesConfig
 
 VALUES_AT_ONCE = 2
+ADVISED = 6  # the largest ``at_once`` whose predictions were compared with the default
 
 
 def is_wide(block: RegimesConfig) -> bool:
@@ -32,6 +34,13 @@ def waves_of(block: RegimesConfig, fields: int) -> list[Sequence[float]]:
     size = VALUES_AT_ONCE if is_wide(block) and fields == 1 else 1
     later = [block.values[first : first + size] for first in range(1, len(block.values), size)]
     return [block.values[:1], *later]
+
+
+def width_of(block: RegimesConfig, is_on_grid: bool) -> Width | None:
+    """Return the width of a variant's search, unless a larger ``at_once`` would be poor advice."""
+    if is_on_grid or is_wide(block):
+        return None
+    return Width("regimes", block.at_once or STAGE, block.seeds, trials=MIN_STAGES * ADVISED)
 
 
 def stack_sizes(block: RegimesConfig, runs: Sequence[Simulation]) -> list[int]:

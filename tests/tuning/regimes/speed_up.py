@@ -94,8 +94,8 @@ def main(folder):
         seconds = time_search(probe, workers, measure_stack)
         ratio = probe.predict(256).local.optimizer.lr / best_rate(256)
         print(
-            f"{' '.join(overrides) or 'default'}, {workers} workers: {seconds:.0f} s, speed-up {serial_s / seconds:.1f}; "
-            f"predicts {ratio:.2f} times the best learning rate"
+            f"{' '.join(overrides) or 'default'}, {workers} workers: {seconds:.0f} s, "
+            f"speed-up {serial_s / seconds:.1f}; predicts {ratio:.2f} times the best learning rate"
         )
 
 

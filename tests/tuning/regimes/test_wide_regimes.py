@@ -3,10 +3,14 @@
 import pandas as pd
 import pytest
 
+from raysim.core.placement import Placement
+from raysim.runtime.idle_workers import advise_on_width
+from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.processes import Hardware
 from tests.tuning.parts import refused
 from tests.tuning.regimes.speed_up import WIDE, best_rate, read_example, time_search
 from tuning.regimes.regimes_config import read
-from tuning.regimes.stages import stage_size, waves_of
+from tuning.regimes.stages import stage_size, waves_of, width_of
 
 BLOCK = {"values": [1, 2, 3, 4], "target": 0.1}
 SHORT = WIDE, "regimes.seeds=1", "regimes.trials=6", "regimes.values=[16, 24, 32, 48]"
@@ -25,6 +29,12 @@ def test_values_go_side_by_side_only_in_a_wide_search_of_one_field():
 
 def test_each_value_has_two_stages_or_more():
     assert stage_size(read(BLOCK | {"at_once": 64}), trials=10) == 5
+
+
+def test_an_idle_machine_gets_advice():
+    width = width_of(read(BLOCK), is_on_grid=False)
+    [line] = advise_on_width([width], ManyRuns(Placement(), [], runs=100), Hardware(most=64))
+    assert WIDE in line
 
 
 def test_wrong_widths_are_refused():
