@@ -17,7 +17,7 @@ __path__ = [str(tuning_folder())]
 if TYPE_CHECKING:  # type checkers know the files by their folder only
     from tuning import definition, expected_work, run_cache, spaces, sweep_folder, sweep_outline  # noqa: F401
     from tuning.earlier import released_fields  # noqa: F401
-    from tuning.population import agreement, divisible, merging, stack_runs  # noqa: F401
+    from tuning.population import agreement, divisible, stack_runs  # noqa: F401
     from tuning.regimes import Regimes
     from tuning.results import figures, table, verdict  # noqa: F401
     from tuning.sweep import Sweep, sweep, sweep_in
@@ -32,7 +32,7 @@ else:
     sweep = import_module(".sweep", __name__).sweep
     _FOLDERS = {"released_fields": "earlier", "for_study": "variants", "variant_sweep": "variants"}
     _FOLDERS |= dict.fromkeys(("figures", "table", "verdict"), "results")
-    _FOLDERS |= dict.fromkeys(("agreement", "divisible", "merging", "stack_runs"), "population")
+    _FOLDERS |= dict.fromkeys(("agreement", "divisible", "stack_runs"), "population")
 
     def __getattr__(name: str) -> object:
         """Import the modules above that are in sub-folders; type checkers cannot follow those under this name."""

@@ -239,13 +239,7 @@ def _measure_part(
     predicting.refuse(run)
     if place.actors:
         return RunCosts(run.total_s, is_stackable=False), run.memory.gpu_bytes
-    costs = measure_costs(
-        here,
-        facts,
-        stacked=max(max(stage.stacks) for stage in part.stages),
-        may_divide=any(stage.kind == "adaptive" for stage in part.stages),
-        clock=clock,
-    )
+    costs = measure_costs(here, facts, part.stages, clock)
     costs = replace(costs, single_s=costs.single_s / speed, stack_s=costs.stack_s / speed)
     if cluster.worker.gpus:
         arithmetic_s = 3 * facts.flops * facts.round.examples * here.rounds / GPU_FLOPS

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-import contextlib
 import math
 import tempfile
 import warnings
-from collections.abc import Callable
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from raysim.core.placement import Placement
+from raysim.engine.forms import FORMS
 from raysim.planning.measuring import Calibration, Clock
 from raysim.planning.predicting import count_evaluations, in_one_process
-from raysim.planning.unlimited import without_budgets
+from raysim.runtime.jobs.folder_runs import run_in_folder
+from raysim.runtime.jobs.runner import Runner
+from raysim.runtime.listeners.logged_runs import open_loggers
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.simulation import Simulation
-from raysim.tuning import divisible, merging, stack_runs
+from raysim.tuning import divisible, expected_work, stack_runs
 
 BRIEF_S = 0.3  # of rounds, for each measurement
 LONG_ROUND_S = 0.5  # from here on a stack gains little, and the start of a run does not matter
@@ -57,61 +59,89 @@ class RunCosts:
 
 
 def measure_costs(
-    experiment: Simulation, facts: Calibration, stacked: int, may_divide: bool, clock: Clock
+    experiment: Simulation, facts: Calibration, stages: Sequence[expected_work.Stage], clock: Clock
 ) -> RunCosts:
     """Time brief runs in the way that a job makes them, and scale them to the experiment's rounds.
 
     Args:
-        experiment: with the rounds that its budget allows.
+        experiment: without budgets, but with the rounds that these allow.
         facts: its calibration, which is all that counts if its rounds are long.
-        stacked: the runs in its largest stack.
-        may_divide: as for ``run_stack``.
+        stages: those in which it runs.
         clock: returns the time in seconds.
     """
     place = Placement(threads=facts.threads, device="cuda" if facts.device == "cuda" else "cpu")
-    experiment = without_budgets(experiment).replaced(placement=place, loggers=())
-    costs = RunCosts(in_one_process(experiment, facts), is_stackable=facts.form not in ("loop", "own"))
-    round_s = (costs.single_s - count_evaluations(experiment) * facts.evaluation_s) / experiment.rounds
-    if facts.shortened or round_s + facts.evaluation_s > LONG_ROUND_S:
-        return replace(costs, is_divisible=facts.form == "fused" and divisible.may_be_divisible(experiment))
-    one_round = experiment.replaced(rounds=1)
-    brief_rounds = 1 + math.ceil(BRIEF_S * experiment.rounds / costs.single_s)
-    brief = experiment.replaced(rounds=min(experiment.rounds, brief_rounds))
-
-    def time_call(function: Callable[[], object]) -> float:
-        begin = clock()
-        function()
-        return clock() - begin
-
-    def time_stack(run: Simulation, runs: int) -> float:
-        return time_call(
-            lambda: stack_runs.population.run_group([run] * runs, lambda _: None, may_divide=may_divide)
+    experiment = experiment.replaced(placement=place, loggers=())
+    kinds = {stage.kind for stage in stages}
+    timer = _RunTimer(experiment, facts, may_divide="adaptive" in kinds, clock=clock)
+    if facts.shortened or timer.round_s + facts.evaluation_s > LONG_ROUND_S:
+        return RunCosts(
+            in_one_process(experiment, facts),
+            is_divisible=facts.form == "fused" and divisible.may_be_divisible(experiment),
+            is_stackable=facts.form in FORMS and FORMS[facts.form].stacks,
         )
-
-    def predict_stack(runs: int) -> float:
-        first_s = min(time_stack(one_round, runs) for _ in range(2))  # the first may load code and data
-        if brief.rounds == 1:
-            return first_s
-        scale = (experiment.rounds - 1) / (brief.rounds - 1)
-        later_s = scale * (time_stack(brief, runs) - first_s)
-        missed_evaluations = count_evaluations(experiment) - 2 - scale * (count_evaluations(brief) - 2)
-        # The difference of two timings may be mostly noise.
-        later_s = max(later_s, round_s * (experiment.rounds - 1) / 2)
-        return first_s + later_s + runs * missed_evaluations * facts.evaluation_s
-
-    with warnings.catch_warnings(), Reuse().active(), tempfile.TemporaryDirectory() as folder:
+    stacked = min(MAX_STACK, max(max(stage.stacks) for stage in stages))
+    with warnings.catch_warnings(), Reuse().active():
         warnings.simplefilter("ignore")  # they would be about runs that the user has not written
-        costs = RunCosts(
-            predict_stack(1), is_divisible=divisible.is_divisible([experiment]), is_stackable=False
-        )
-        if stacked > 1:
-            with contextlib.suppress(merging.NotStackable):
-                stacked = min(stacked, MAX_STACK)
-                costs = replace(costs, stacked=stacked, stack_s=predict_stack(stacked), is_stackable=True)
-        usual_s = time_stack(one_round, 1)
-        folder_s = min(
-            time_call(lambda name=name: one_round.run(Path(folder, name), progress=False).uninterrupted())
-            for name in ("first", "second")
-        )
-        new_seed_s = time_stack(one_round.replaced(seed=experiment.seed + 1), 1)
-    return replace(costs, new_seed_s=max(0.0, new_seed_s - usual_s), folder_s=max(0.0, folder_s - usual_s))
+        costs = RunCosts(timer.predict_stack(1), is_divisible=divisible.is_divisible([experiment]))
+        try:
+            if stacked > 1:
+                costs = replace(costs, stacked=stacked, stack_s=timer.predict_stack(stacked))
+        except Exception:  # after any error of a stack, a job trains its runs one by one
+            costs = replace(costs, is_stackable=False)
+        if "compared" in kinds:
+            costs = replace(costs, folder_s=timer.time_folder())
+        if any(stage.has_new_seeds for stage in stages):
+            costs = replace(costs, new_seed_s=timer.time_new_seed())
+    return costs
+
+
+class _RunTimer:
+    """Times shortened copies of an experiment; ``may_divide`` is that of ``run_stack``."""
+
+    def __init__(self, experiment: Simulation, facts: Calibration, may_divide: bool, clock: Clock) -> None:
+        self._experiment = experiment
+        self._one_round = experiment.replaced(rounds=1)
+        self._evaluation_s = facts.evaluation_s
+        self._may_divide = may_divide
+        self._clock = clock
+        self.round_s = in_one_process(self._one_round, replace(facts, evaluation_s=0.0))
+
+    def predict_stack(self, runs: int) -> float:
+        """Return the seconds of a stack of whole runs."""
+        whole = self._experiment
+        first_s = min(self._time_stack(self._one_round, runs) for _ in range(2))  # the first may load code
+        if whole.rounds == 1:
+            return first_s
+        further = math.ceil(BRIEF_S / (self.round_s + self._evaluation_s / whole.evaluate_every))
+        brief = whole.replaced(rounds=min(whole.rounds, 1 + further))
+        scale = (whole.rounds - 1) / (brief.rounds - 1)
+        missed_evaluations = count_evaluations(whole) - 2 - scale * (count_evaluations(brief) - 2)
+        later_s = scale * (self._time_stack(brief, runs) - first_s)
+        later_s += runs * missed_evaluations * self._evaluation_s
+        # The difference of two timings may be mostly noise.
+        return first_s + max(later_s, self.round_s * (whole.rounds - 1) / 2)
+
+    def time_folder(self) -> float:
+        """Return the seconds that a folder adds to a run."""
+        in_folder_s = min(self._time_run_in_folder() for _ in range(2))
+        return max(0.0, in_folder_s - self._time_stack(self._one_round, 1))
+
+    def time_new_seed(self) -> float:
+        """Return the seconds that the first run with a seed takes more than the second."""
+        run = self._one_round.replaced(seed=self._experiment.seed + 1)
+        first_s = self._time_stack(run, 1)
+        return max(0.0, first_s - self._time_stack(run, 1))
+
+    def _time_stack(self, run: Simulation, runs: int) -> float:
+        begin = self._clock()
+        stack_runs.population.run_group([run] * runs, lambda _: None, may_divide=self._may_divide)
+        return self._clock() - begin
+
+    def _time_run_in_folder(self) -> float:
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            open_loggers("plan", {}, None, warnings.warn) as loggers,
+        ):
+            begin = self._clock()
+            run_in_folder(Runner(), self._one_round, Path(folder, "run"), loggers)
+            return self._clock() - begin

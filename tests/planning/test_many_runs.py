@@ -43,19 +43,28 @@ def test_the_runs_are_those_of_the_job(plan):
 
 
 def test_a_budget_and_concurrent_count(plan):
-    long = plan(STUDY, "rounds=100000", "--cluster", AWS, "--nodes", "4")
-    short = plan(
-        STUDY,
-        "rounds=100000",
-        "study.budget={client_updates: 30}",
-        "study.concurrent=2",
-        "--cluster",
-        AWS,
-        "--nodes",
-        "4",
-    )
-    assert (long["at_once"], short["at_once"]) == (4, 2)
+    job = STUDY, "rounds=100000", "study.seeds=6", "--cluster", AWS, "--nodes", "4"
+    long = plan(*job, "study.concurrent=2")
+    short = plan(*job, "study.budget={client_updates: 30}")
+    assert long["at_once"] == 2
+    assert plan(*job)["at_once"] == 6  # of 16 that the cluster has room for
     assert long["work_hours"] > 100 * short["work_hours"]  # the short job is mostly the start of its runs
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("block", "runs"),
+    [
+        ("sweep: {over: [local.optimizer.lr], samples: 5, scheduler: asha}", 5),
+        ("sweep: {search: adaptive, trials: 5, metric: bits_up, at: {accuracy: 0.5}}", 11),
+        ("sweep: {search: adaptive, over: {rule: [FedAvg, Scaffold]}, recheck: 0}", 2),
+        ("sweep: {variants: {a: {}, b: {rounds: 1}}, seeds: 2}", 4),
+        ("study: {variants: {a: {placement: {actors: 2}}}, seeds: 3}", 3),
+        ("regimes: {values: [2, 4], target: 0.5, seeds: 1}", 16),
+    ],
+)
+def test_every_kind_of_job_has_a_plan(plan, block, runs):
+    assert plan(BASE + block)["runs"] == runs
 
 
 def parts_of(text, *overrides):
