@@ -161,8 +161,14 @@ class Chain:
 
     def outputs_of_models(self, x_TP: Tensor, x_n: Tensor) -> Tensor:
         """Return outputs [T, out, n] of several models for the same inputs. Their first layers are a single product."""
-        (weight_THI, bias_TH), *others = self.views(x_TP)
+        layers = self.views(x_TP)
+        weight_THI = layers[0][0]
         h_THn = (weight_THI.flatten(0, 1) @ x_n.flatten(1).mT).view(*weight_THI.shape[:2], -1)
+        return self.complete_outputs(layers, h_THn)
+
+    def complete_outputs(self, layers: list[tuple[Tensor, Tensor | None]], h_THn: Tensor) -> Tensor:
+        """Return ``outputs_of_models`` from the products with the first weights, which it overwrites."""
+        (_, bias_TH), *others = layers
         if bias_TH is not None:
             h_THn.add_(bias_TH.unsqueeze(2))
         for before, (weight, bias) in zip(self.layers, others, strict=False):

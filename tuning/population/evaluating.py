@@ -17,19 +17,26 @@ from raysim.network.chain import loss_and_gradient
 from raysim.network.function import NetworkFunction
 
 MODELS = 32  # models evaluated at once; more are no faster and take more memory
+CACHED = 250  # examples that stay in the cache while one model after the other reads them
+
+Sums = tuple[float, float | None, int]
+"""The sum of losses, the sum of hits and the number of examples."""
 
 
 @torch.no_grad()
-def evaluate_models(host: Host, x_TP: Tensor, part: str) -> list[list[tuple[float, float | None, int]]]:
-    """Return for each model the sum of losses, the sum of hits and the number of examples of each chunk."""
+def evaluate_models(host: Host, x_TP: Tensor, part: str, apart: bool = False) -> list[list[Sums]]:
+    """Return for each model the sums of each chunk. With ``apart``, no bit depends on the other models."""
+    if apart and len(x_TP) > 1 and all(torch.equal(x_TP[0], x_P) for x_P in x_TP[1:]):  # as before round 1
+        return evaluate_models(host, x_TP[:1], part, apart) * len(x_TP)
     x_TP = x_TP.to(host.device)
     numbers = chunks(host.dataset, host.examples.shards, part)
     if host.network.chain is None:  # activations of many networks at once may be gigabytes
-        return [host.evaluate(x_P, numbers, part) for x_P in x_TP]
-    results: list[list[tuple[float, float | None, int]]] = []
+        return [host.evaluate(x_P.clone(), numbers, part) for x_P in x_TP]
+    measure_of = _measure_apart if apart else _measure_together
+    results: list[list[Sums]] = []
     with gpu_arithmetic(host.device, host.arithmetic):
         for models in x_TP.split(MODELS):
-            pieces = _by_chunk(host, numbers, part, functools.partial(_sums, host.network, models))
+            pieces = _by_chunk(host, numbers, part, measure_of(host.network, models))
             results += [list(of_trial) for of_trial in zip(*pieces, strict=True)]
     return results
 
@@ -49,14 +56,34 @@ def _by_chunk(
     return pieces
 
 
-def _sums(
-    network: NetworkFunction, x_TP: Tensor, x_n: Tensor, y_n: Tensor
-) -> list[tuple[float, float | None, int]]:
-    """The sum of losses, the sum of hits and the number of examples of each model."""
-    T, n, chain = len(x_TP), len(y_n), network.chain
+def _measure_together(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, Tensor], list[Sums]]:
+    chain = network.chain
+    assert chain is not None
+    return lambda x_n, y_n: _sums(network, chain.outputs_of_models(x_TP, x_n), y_n)
+
+
+def _measure_apart(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, Tensor], list[Sums]]:
+    """BLAS rounds by the shapes and the alignment of its matrices, so each model has its own copies and products."""
+    chain = network.chain
+    assert chain is not None
+    models = [chain.views(x_1P.clone()) for x_1P in x_TP.split(1)]
+    weights = [layers[0][0][0].mT.contiguous() for layers in models]
+
+    def measure(x_n: Tensor, y_n: Tensor) -> list[Sums]:
+        products = [[x_cI @ weight_IH for weight_IH in weights] for x_cI in x_n.flatten(1).split(CACHED)]
+        sums = []
+        for layers, pieces in zip(models, zip(*products, strict=True), strict=True):
+            out_1On = chain.complete_outputs(layers, torch.cat(pieces)[None].mT)
+            sums += _sums(network, out_1On.contiguous(), y_n)
+        return sums
+
+    return measure
+
+
+def _sums(network: NetworkFunction, out_TOn: Tensor, y_n: Tensor) -> list[Sums]:
+    T, n, chain = len(out_TOn), len(y_n), network.chain
     assert chain is not None
     y_Tn = y_n.expand(T, *y_n.shape)
-    out_TOn = chain.outputs_of_models(x_TP, x_n)
     # By column: reductions over a short last axis are slow.
     loss_Tn = loss_and_gradient(chain.loss, out_TOn, y_Tn)[0]
     hits = network.loss.hits(out_TOn.mT.flatten(0, 1), y_n.repeat(T, *[1] * (y_n.dim() - 1)))

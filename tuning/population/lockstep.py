@@ -74,11 +74,12 @@ class Lockstep:
         self.round = 0
         self._has_own_code = global_generators.has_own_code(list(simulations))
         groups = [[trial] for trial in self.trials] if is_divisible else [self.trials]
-        self._groups = [
+        self._auditors = [
             (group, Auditor(replace(self._ready, simulation=simulations[group[0].number]), len(group)))
             for group in groups
         ]
-        self._measure(self.trials, self.trials)
+        self._audit(self.trials)
+        self._evaluate(self.trials)
 
     @property
     def over(self) -> bool:
@@ -108,7 +109,8 @@ class Lockstep:
                         )
                     seconds = (time.perf_counter() - begin) / len(live)
                     due = [t for t in live if t.end_round(seconds)]
-                    self._measure(live, due)
+                    self._audit(live)
+                    self._evaluate(due)
                     self.round += 1
                     if watch:
                         watch(self.round / self._ready.simulation.rounds)
@@ -155,13 +157,6 @@ class Lockstep:
             trial.restore(saved)
         self.round = round
 
-    def _measure(self, live: list[StackMember], due: list[StackMember]) -> None:
-        """Audit the trials that have trained, and evaluate those that are due; one by one in a divisible stack."""
-        for group, auditor in self._groups:
-            if trained := [trial for trial in group if trial in live]:
-                self._audit(auditor, trained)
-                self._evaluate([trial for trial in trained if trial in due])
-
     def _evaluate(self, trials: list[StackMember]) -> None:
         """Add a row of metrics to each trial. All global models pass through a set when the first needs it."""
         for trial in trials:
@@ -170,12 +165,18 @@ class Lockstep:
         @functools.cache
         def measure(part: str) -> list[Measured]:
             x_TP = torch.stack([whole_model(trial.server) for trial in trials])
-            return [pool_scores(sums) for sums in evaluate_models(self._host.host, x_TP, part)]
+            by_model = evaluate_models(self._host.host, x_TP, part, apart=self._host.is_divisible)
+            return [pool_scores(sums) for sums in by_model]
 
         for i, trial in enumerate(trials):
             trial.record_metrics(lambda part, i=i: measure(part)[i])
 
-    def _audit(self, auditor: Auditor, trials: list[StackMember]) -> None:
+    def _audit(self, trials: list[StackMember]) -> None:
+        for group, auditor in self._auditors:
+            if members := [trial for trial in group if trial in trials]:
+                self._audit_group(auditor, members)
+
+    def _audit_group(self, auditor: Auditor, trials: list[StackMember]) -> None:
         """Audit the model of one of the trials that have come furthest, if that is due."""
         server = max((trial.server for trial in trials), key=lambda server: server.round)
         look = functools.partial(find_fault, self._host.host)
