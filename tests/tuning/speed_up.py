@@ -47,7 +47,7 @@ class Cost(NamedTuple):
 
 
 # On a 2 GHz Xeon. FedAvgM and FedAdam count as FedAvg, since their clients do the same.
-COSTS = {"FedAvg": Cost(3.5, 3.4, 1.8), "SCAFFOLD": Cost(4.0, 3.7, None), "FedGA": Cost(3.4, 2.9, 3.1)}
+COSTS = {"FedAvg": Cost(3.3, 3.1, 1.55), "SCAFFOLD": Cost(3.8, 3.25, None), "FedGA": Cost(3.15, 2.8, 2.55)}
 CHECK_SECONDS = 0.01  # for each trial, to learn whether a stack is divisible or refused
 
 
