@@ -31,6 +31,16 @@ def test_winners_are_near_their_optima(name, median, high):
     assert np.quantile(regrets(TABLES, name), 0.9) <= high
 
 
+@pytest.mark.parametrize("name", ["mnist loss", "fresh loss", "digits loss", "teacher loss", "exact"])
+def test_a_wide_search_has_no_more_regret_in_the_mean(name):
+    wide = f"{name}, 12 at once"
+    default_mean = regrets(TABLES, name).mean()
+    wide_mean = regrets(TABLES, wide).mean()
+    print(f"\n{summarise_table(TABLES, wide)}; {TABLES[f'{wide}/stages'].mean():.1f} stages")
+    print(f"mean regret {wide_mean:.1%}, and {default_mean:.1%} by default")
+    assert wide_mean <= default_mean
+
+
 def test_few_winners_diverge_on_new_seeds():
     assert np.isinf(TABLES["teacher loss/results"]).any(-1).mean() <= 0.15
     assert np.isfinite(TABLES["mnist loss/results"]).all()
@@ -59,6 +69,11 @@ def test_the_tables_hold_todays_searches_of_exact_problems(name, trials):
     for problem in ("SGD 256", "heavy 16", "FedAvg"):
         entry = tunings.entry_of_exact_problem(problem, tunings.FIRST_TUNING, trials)
         assert is_stored(entry, name, (0, list(exact.PROBLEMS).index(problem), 0)), STALE
+
+
+def test_the_tables_hold_todays_wide_search():
+    entry = tunings.entry_of_exact_problem("heavy 16", tunings.FIRST_TUNING, at_once=12)
+    assert is_stored(entry, "exact, 12 at once", (0, list(exact.PROBLEMS).index("heavy 16"), 0)), STALE
 
 
 @pytest.mark.slow
