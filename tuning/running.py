@@ -17,6 +17,7 @@ from raysim.runtime.jobs.searches import Search
 from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.processes import on_workers
 
+from . import spaces
 from .definition import Key, SweepDefinition
 from .earlier.runs import warn_of_earlier
 from .population import population
@@ -124,10 +125,16 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
         watch.gone(str(keys))
         sweep.keep(*(_as_run(sweep, key, outcome, seconds) for key, outcome in outcomes.items()))
 
+    def describe(run: PlannedRun) -> str:
+        trial, seed = run.key
+        return ", ".join(
+            filter(None, (watch.label, spaces.label(sweep.search.points[trial]), f"seed {seed}"))
+        )
+
     # An adaptive search vectorises runs in every stage, so that is not reported.
     usual = population.describe_stack([run.simulation for run in runs]) if definition.sampler else ""
     folder = sweep.folder.path if sweep.place or runner.has_workers else None
-    store = Store(keep, folder, lambda line: line != usual and watch.once(line))
+    store = Store(keep, folder, lambda line: line != usual and watch.once(line), describe)
     may_divide = definition.sampler is not None and definition.block.chunk > 1
     watch.report_progress(str(keys), 0.0)
     run_stack(

@@ -287,6 +287,7 @@ def test_four_runs_train_on_quarters_of_one_gpu_unasked(tmp_path, monkeypatch):
     ray.shutdown()
     try:
         found, lines = swept(experiment, [0.1, 0.2, 0.3, 0.4], f"memory://{tmp_path.name}/sweep", chunk=1)
+        assert not ray.is_initialized()  # the program may start its own
     finally:
         ray.shutdown()
     assert lines[0] == "The runs train on 1 GPU, in processes with 0.25 GPU each."

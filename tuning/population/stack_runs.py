@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 import pandas as pd
 
+from raysim.result import run_name
 from raysim.runtime.jobs.calls import defer_signals
 from raysim.runtime.jobs.checkpoints import FACTS, STATE, checkpoint_folder
 from raysim.runtime.jobs.runner import Runner
@@ -40,6 +41,11 @@ class PlannedRun(NamedTuple):
     identity: str = ""
 
 
+def _describe_run(run: PlannedRun) -> str:
+    sim = run.simulation
+    return f"{run_name(None, sim)}, batch size {sim.local.batch_size}, {sim.local.optimizer}, seed {sim.seed}"
+
+
 @dataclass(frozen=True)
 class Store:
     """Where a search keeps its runs.
@@ -48,11 +54,13 @@ class Store:
         keep: called with the outcomes of runs that end together by their keys, and the seconds of each.
         folder: for checkpoints; None for none.
         tell: called with notes on how runs train.
+        describe: returns the words for a run in messages.
     """
 
     keep: Callable[[dict[Any, Outcome], float], object]
     folder: Path | None = None
     tell: Tell = lambda _: None
+    describe: Callable[[PlannedRun], str] = _describe_run
 
 
 def run_stack(
@@ -85,13 +93,15 @@ def run_stack(
         may_divide = False
     simulations = [runner.hardware.place_run(run.simulation) for run in runs]
     signals = contextlib.nullcontext() if runner.has_workers else defer_signals()
+    name = f"the trial {store.describe(runs[0])}"
+    if len(runs) > 1:
+        name += f", and {len(runs) - 1} more in its group"
     with signals:
         try:
-            tables, notes, seconds = runner.call(
-                functools.partial(
-                    _train, simulations, None if runner.has_workers else watch, folder, may_divide
-                )
+            train = functools.partial(
+                _train, simulations, None if runner.has_workers else watch, folder, may_divide
             )
+            tables, notes, seconds = runner.call(train, name=name)
         except Exception as error:
             tables, notes, seconds = error, [], 0.0
         for line in notes:

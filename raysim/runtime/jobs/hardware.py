@@ -5,14 +5,16 @@ The choice is made once, from all of the work, so that runs which are compared t
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 import math
 import os
 import sys
 import warnings
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from types import ModuleType
 from typing import Literal, NamedTuple
 
 import torch
@@ -187,13 +189,12 @@ def _choose_device(job: ManyRuns, tell: Tell) -> Hardware:
 def _find_gpus(job: ManyRuns) -> _Gpus:
     """Return the GPUs that are there now. Machines that a cluster could add cost money, so they must be asked for."""
     if not on_workers(job.placement):
-        ray = sys.modules.get("ray")
-        is_joined = ray is not None and ray.is_initialized()
+        ray = _joined_ray()
         # In the user's own task or trial, other GPUs belong to other work.
-        is_worker = ray is not None and is_joined and ray.get_runtime_context().worker.mode == ray.WORKER_MODE
+        is_worker = ray and ray.get_runtime_context().worker.mode == ray.WORKER_MODE
         if job.route == "process" or (job.route == "either" and (is_worker or not has_usable_gpu())):
             return _Gpus(int(has_usable_gpu()))
-        if not is_joined:
+        if not ray:
             number = torch.cuda.device_count() if has_usable_gpu() else 0
             return _Gpus(number, cores() / number) if number else _Gpus(0)
     from raysim.runtime.cluster import capacity, placement_groups  # import Ray
@@ -212,6 +213,23 @@ def _find_gpus(job: ManyRuns) -> _Gpus:
 
 def _needs_ray(job: ManyRuns) -> bool:
     return job.route in ("ray", "tune") or on_workers(job.placement)
+
+
+@contextlib.contextmanager
+def borrow_ray(jobs: Sequence[ManyRuns]) -> Iterator[None]:
+    """At the end, stop a Ray that was started only to share the one GPU, since the program may start its own."""
+    is_asked = any(_needs_ray(job) or job.share or job.placement.actors for job in jobs)
+    may_stop = not (is_asked or _joined_ray())
+    try:
+        yield
+    finally:
+        if may_stop and (ray := _joined_ray()) and torch.cuda.device_count() == 1:
+            ray.shutdown()
+
+
+def _joined_ray() -> ModuleType | None:
+    ray = sys.modules.get("ray")
+    return ray if ray and ray.is_initialized() else None
 
 
 def count_shares(job: ManyRuns, kinds: list[Kind], number: int, cores_each: float) -> tuple[int, bool]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from raysim.core.placement import Placement
 from raysim.runtime.idle_workers import Width, advise_on_width
-from raysim.runtime.jobs.hardware import ManyRuns, choose_hardware
+from raysim.runtime.jobs.hardware import ManyRuns, borrow_ray, choose_hardware
 from raysim.runtime.jobs.runner import PoolRunner, Runner
 from raysim.runtime.laws.findings import warn_of_broken_laws
 from raysim.runtime.listeners.events import like_ctrl_c
@@ -54,7 +54,7 @@ def run_searches(searches: Iterable[Search], tell: Callable[[str], object] | Non
             replace(search, work=replace(search.work, stacks=stacks))
         )
     works = [ManyRuns.of_all([search.work for search in group]) for group in groups.values()]
-    with like_ctrl_c(), each_warning_once():
+    with like_ctrl_c(), each_warning_once(), borrow_ray(works):
         chosen = [choose_hardware(work, tell) for work in works]  # any refusal comes before the first run
         warn_of_broken_laws(stack[0] for stack in itertools.chain(*due) if stack)
         for group, work, hardware in zip(groups.values(), works, chosen, strict=True):

@@ -84,6 +84,14 @@ def test_a_method_is_compared_while_another_is_still_tuned(monkeypatch):
     assert compared_at[0] < runner.now() - 2000
 
 
+def test_every_run_has_a_name_for_messages(monkeypatch):
+    names = []
+    pool = on_late_workers(monkeypatch, lambda _: names.extend(c.name for c in pool._unanswered) or 1).pool
+    sweep(None)
+    study(None)
+    assert {"the trial lr=0.03, seed 1, and 1 more in its group", "the run FedProx-1"} <= set(names)
+
+
 class Rounds:
     """Counts the rounds of all runs, and presses Ctrl-C in some."""
 
