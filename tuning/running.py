@@ -21,7 +21,7 @@ from . import spaces
 from .definition import Key, SweepDefinition
 from .earlier.runs import warn_of_earlier
 from .population import population
-from .population.stack_runs import Outcome, Store, run_stack
+from .population.stack_runs import Outcome, PlannedRun, Store, run_stack
 from .records import Run, status_of
 from .results.progress import log_runs
 from .run_checks import (

@@ -87,21 +87,16 @@ def run_stack(
         runner.each(run_alone, runs)
         return
     folder = _folder_of(runner, runs, store)
-    if (
-        folder and _has_checkpoint(runner, runs, store) and not (folder / STATE / FACTS).exists()
-    ):  # it began as a single run
-        may_divide = False
+    if folder and _has_checkpoint(runner, runs, store) and not (folder / STATE / FACTS).exists():
+        may_divide = False  # it began as a single run
     simulations = [runner.hardware.place_run(run.simulation) for run in runs]
     signals = contextlib.nullcontext() if runner.has_workers else defer_signals()
-    name = f"the trial {store.describe(runs[0])}"
-    if len(runs) > 1:
-        name += f", and {len(runs) - 1} more in its group"
     with signals:
         try:
             train = functools.partial(
                 _train, simulations, None if runner.has_workers else watch, folder, may_divide
             )
-            tables, notes, seconds = runner.call(train, name=name)
+            tables, notes, seconds = runner.call(train, name=_name_of(runs, store))
         except Exception as error:
             tables, notes, seconds = error, [], 0.0
         for line in notes:
@@ -119,6 +114,11 @@ def run_stack(
             runner.each(run_alone, runs)
         if folder:
             shutil.rmtree(folder, ignore_errors=True)
+
+
+def _name_of(runs: Sequence[PlannedRun], store: Store) -> str:
+    others = f", and {len(runs) - 1} more in its group" if len(runs) > 1 else ""
+    return f"the trial {store.describe(runs[0])}{others}"
 
 
 def _folder_of(runner: Runner, runs: Sequence[PlannedRun], store: Store) -> Path | None:
