@@ -75,7 +75,7 @@ def test_four_workers_are_busy(command, least, actors, home, monkeypatch):
     assert share >= least * (0.8 if actors else 1)
 
 
-LARGE = {"model": {"name": "MLP", "hidden": [256, 256]}, "execution": {}}
+LARGE = {"model": {"name": "MLP", "hidden": [512, 512]}, "execution": {}}
 STUDY = {"variants": {"it": {}}, "seeds": 4}
 
 
@@ -84,7 +84,7 @@ STUDY = {"variants": {"it": {}}, "seeds": 4}
     [
         ("compare", {"study": STUDY | {"tune": {"trials": 4}}}, 1, "on 1 GPU,"),
         ("sweep", {"sweep": {"over": {LR: [0.1, 0.2]}, "seeds": 4, "chunk": 1}}, 1, "on 1 GPU,"),
-        ("regimes", {"regimes": PROBE}, 1, "on 1 GPU,"),
+        ("regimes", {"regimes": PROBE | {"values": [120, 128]}}, 1, "on 1 GPU,"),
         (
             "sweep",
             {"sweep": {"over": {LR: [0.1, 0.2]}, "seeds": 4, "gpus": 1, "concurrent": 2}},
