@@ -102,6 +102,10 @@ class OpenSweep(ReleasedRoutes):
         record = self._records and self._records.of_point(point, experiment if is_as_recorded else None)
         return PlannedRun((trial, seed), experiment, f"{trial} {record and record.key} {seed} {length}")
 
+    def identity(self, trial: int, seed: int) -> str:
+        """Return the identity of a run; see ``plan_run``."""
+        return self.plan_run(trial, seed).identity
+
     def group_runs(self, keys: tuple[Key, ...]) -> list[tuple[list[int], str | None]]:
         """Return the ``stackable_groups`` of runs with one seed, after the pilot runs that they need."""
         runs = [(self.search.points[trial], seed) for trial, seed in keys]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from raysim.engine.machine.threads import usable_cores
 from raysim.runtime.jobs.hardware import ManyRuns
@@ -15,7 +15,8 @@ WIDEST = 12  # the largest ``at_once`` that is advised; wider searches need hard
 MIN_STAGES = 3  # that the advice leaves to a search with a written number of trials
 
 
-class Width(NamedTuple):
+@dataclass(frozen=True)
+class Width:
     """How many runs a search has at once.
 
     Args:

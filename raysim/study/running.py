@@ -203,7 +203,7 @@ class _StudyJob:
         run = functools.partial(self._run_variant, label, trials)
         if trials is None:
             return Search(work, run)
-        width = trials.width and trials.width._replace(block="study.tune")
+        width = trials.width and replace(trials.width, block="study.tune")
         return Search(ManyRuns.of_all([trials.work, work]), run, is_alone=trials.is_alone, width=width)
 
     def _run_variant(self, label: str, trials: Search | None, runner: Runner) -> None:
