@@ -86,6 +86,7 @@ def _sums(network: NetworkFunction, out_TOn: Tensor, y_n: Tensor) -> list[Sums]:
     y_Tn = y_n.expand(T, *y_n.shape)
     # By column: reductions over a short last axis are slow.
     loss_Tn = loss_and_gradient(chain.loss, out_TOn, y_Tn)[0]
-    hits = network.loss.hits(out_TOn.mT.flatten(0, 1), y_n.repeat(T, *[1] * (y_n.dim() - 1)))
+    by_example = out_TOn.mT.flatten(0, 1).contiguous()  # argmax is slow along a strided axis
+    hits = network.loss.hits(by_example, y_n.repeat(T, *[1] * (y_n.dim() - 1)))
     sums = lambda value: value.view(T, -1).sum(1, dtype=torch.float64).tolist()
     return list(zip(sums(loss_Tn), [None] * T if hits is None else sums(hits), [n] * T, strict=True))

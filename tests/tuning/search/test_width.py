@@ -14,6 +14,7 @@ from tuning import Sweep
 from tuning.records import Run
 from tuning.search.stages import StagedSearch
 from tuning.sweep_text import to_yaml
+from tuning.sweep_work import OpenSweep, stacks_of
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -59,6 +60,13 @@ def test_a_wide_search_ends_with_its_list():
 def test_wrong_widths_are_refused(options, said):
     with refused(said):
         defined([LR], **{"search": "adaptive"} | options)
+
+
+def test_a_run_that_has_ended_moves_no_other_into_another_stack():
+    definition = defined([LR], search="adaptive", at_once=6)
+    sweep = OpenSweep(definition, runs=[], folder=None, records=None, watch=None)
+    keys = sweep.search.due
+    assert stacks_of(sweep, keys[1:]) == [keys[1:3], keys[3:]]
 
 
 def test_the_default_is_not_stored():
