@@ -19,7 +19,7 @@ import pandas as pd
 
 from raysim.result import run_name
 from raysim.runtime.jobs.calls import defer_signals
-from raysim.runtime.jobs.checkpoints import FACTS, STATE, checkpoint_folder
+from raysim.runtime.jobs.checkpoints import STATE, checkpoint_folder
 from raysim.runtime.jobs.runner import Runner
 from raysim.simulation import Simulation
 
@@ -87,8 +87,8 @@ def run_stack(
         runner.each(run_alone, runs)
         return
     folder = _folder_of(runner, runs, store)
-    if folder and _has_checkpoint(runner, runs, store) and not (folder / STATE / FACTS).exists():
-        may_divide = False  # it began as a single run
+    if folder and (folder / STATE / "checkpoints").exists():
+        may_divide = False  # it began as a single run; a stack has a folder for each trial
     simulations = [runner.hardware.place_run(run.simulation) for run in runs]
     signals = contextlib.nullcontext() if runner.has_workers else defer_signals()
     with signals:
