@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from raysim.core.plugin import DataError
+from raysim.files.shared_arrays import SharedArrays
 
 LARGEST = 256 << 20  # bytes of all copied files together, and of all copied data sets
 
@@ -42,10 +43,12 @@ class KeptInputs:
 
     Attributes:
         held: by id, the objects that data sets were made from; None in the job's other processes.
+        arrays: the large arrays that the job's processes share.
     """
 
     def __init__(self, folder: Path, files: Iterable[Path]) -> None:
         self.folder = folder
+        self.arrays = SharedArrays()
         self.held: dict[int, Any] | None = {}
         self._stamps = {os.path.abspath(file): stamp(file) for file in files if os.path.isfile(file)}
         self._copies: dict[str, Path] = {}

@@ -136,6 +136,7 @@ def taken(root: object, is_single: bool = False) -> Iterator[Snapshot]:
         if not is_single:
             folder = held.enter_context(tempfile.TemporaryDirectory("", "raysim-inputs-", None, True))
             snapshot.inputs = KeptInputs(Path(folder), _files_in(objects))
+            held.callback(snapshot.inputs.arrays.close)
             held.callback(kept_inputs.CURRENT.reset, kept_inputs.CURRENT.set(snapshot.inputs))
             job.settings = snapshot.settings()
         del objects
