@@ -25,7 +25,6 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import torch
-from scipy.cluster.hierarchy import DisjointSet
 
 from raysim.files.kept_inputs import Changed, Limited
 from raysim.runtime.actors.transport import Pickler
@@ -204,6 +203,8 @@ def _mark(value: Any) -> str:
 
 def _group_by_shared_objects(digests: dict[Place, _Digest]) -> list[list[Place]]:
     """Return the variables in groups that have no object in common."""
+    from scipy.cluster.hierarchy import DisjointSet  # slow to import, and receivers do not need it
+
     sets = DisjointSet(digests)
     first: dict[int, Place] = {}
     for place, digest in digests.items():
