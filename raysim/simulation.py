@@ -349,11 +349,12 @@ def seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True)
 def _load_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
     """Read the data, complete them, share them among the clients, and shift or poison some."""
     dataset, items = _complete_data(sim, read or _or_unread(sim, _read))
+    source = None if read else (sim.data, sim.loss, sim.partition)
     del read  # its arrays may be replaced by copies
     shards, order = _share_examples(sim, dataset)
     trains_N = who_trains(sim.evaluation, shards, sim.seed)
     fit_shards(sim, shards)
-    dataset = loading.reorder_examples(dataset, order, sim.data)
+    dataset = loading.reorder_examples(dataset, order, sim.data, source)
     shifts = shifts_in(sim.partition)
     clean = own_items.marks(dataset) if items and (sim.uplink or shifts) else None
     for shift in shifts:

@@ -9,7 +9,8 @@ import contextlib
 import os
 import pickle
 import shutil
-from collections.abc import Callable, Iterable
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
@@ -65,6 +66,11 @@ class KeptInputs:
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"held": None}
 
+    @property
+    def is_in_worker(self) -> bool:
+        """True in the job's other processes."""
+        return self.held is None
+
     def original(self, file: Path) -> Path:
         """See ``as_begun``."""
         name = os.path.abspath(file)
@@ -73,6 +79,19 @@ class KeptInputs:
         if name not in self._copies:
             raise Changed.of(name)
         return self._copies[name]
+
+
+@contextlib.contextmanager
+def keep_inputs(files: Iterable[Path] = ()) -> Iterator[KeptInputs]:
+    """Keep these files, and the data that this thread reads, until the end of the context."""
+    with tempfile.TemporaryDirectory(prefix="raysim-inputs-", ignore_cleanup_errors=True) as folder:
+        kept = KeptInputs(Path(folder), files)
+        token = CURRENT.set(kept)
+        try:
+            yield kept
+        finally:
+            CURRENT.reset(token)
+            kept.arrays.close()
 
 
 def as_begun(file: Path) -> Path:

@@ -39,6 +39,7 @@ from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim.core.traits import trait
 from raysim.data.common.loading import load
+from raysim.data.common.made_once import make_once, name_by_content
 from raysim.data.loaders import Loaders
 from raysim.data.public import Public
 from raysim.data.pytorch.given_loaders import GivenLoaders, marks_of
@@ -374,7 +375,9 @@ class FileDigests(NamedTuple):
 
 def file_digests(data: Data) -> FileDigests | None:
     """Return digests of the content of a data set's files; None if the data are not from files."""
-    return FileDigests.of(load(data)) if file_paths.paths(data) else None
+    if not file_paths.paths(data):
+        return None
+    return make_once(name_by_content("digests", data), lambda: FileDigests.of(load(data)))
 
 
 def of_files(data: Data) -> str | None:

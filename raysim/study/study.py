@@ -19,6 +19,7 @@ from raysim.core.plugin import ConfigError, check_field
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchor_paths
 from raysim.files.folder_names import expanded, require_folder_name
+from raysim.files.kept_inputs import keep_inputs
 from raysim.report.headline import headline
 from raysim.report.judging import At
 from raysim.report.notebook import image
@@ -391,7 +392,8 @@ class Study:
             ConfigError: no run has finished.
         """
         plan = self._renew_plan(stored=run_folders.study_root(folder, self.name))
-        self._show_results(read_results(plan, tell))
+        with keep_inputs():  # all sweeps and seeds are compared with one reading of the data
+            self._show_results(read_results(plan, tell))
         return self
 
     def experiments(self, pilots_on: Placement | None = None) -> list[tuple[str, str, Simulation]]:

@@ -1,12 +1,13 @@
 """Gives every run of a job the examples that the job read first.
 
-Copies of files cannot do that for folders, for arrays, or for files that only the user's function knows. The data are
-still read every time, since that function may do more than return them.
+Copies of files cannot do that for folders, for arrays, or for files that only the user's function knows. Such a
+function is still called every time, since it may do more than return the data. Large files are read only once.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import os
 import pickle
@@ -22,6 +23,7 @@ import numpy as np
 from raysim.core.callable_parts import Called
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.plugin import Plugin
+from raysim.data.common.made_once import can_share, make_once, name_by_content
 from raysim.engine.examples.file_array import CorpusArray, FileArray, LazyArray, in_pieces
 from raysim.engine.machine import global_generators
 from raysim.files import file_paths, kept_inputs
@@ -44,6 +46,15 @@ def read_as_first(data: Data, read: Callable[[], Dataset]) -> Dataset:
     if name is None or not (own or file_paths.paths(data)):
         return read()
     first = kept.folder / hashlib.sha256(name.encode()).hexdigest()
+    compare = functools.partial(_read_and_compare, data, read, first, kept, is_own=bool(own))
+    if own:
+        return compare()
+    return make_once(name_by_content("read", data), compare, lambda dataset: can_share(_arrays(dataset)))
+
+
+def _read_and_compare(
+    data: Data, read: Callable[[], Dataset], first: Path, kept: KeptInputs, is_own: bool
+) -> Dataset:
     copy = first / "copy"
     try:
         dataset = read()
@@ -53,11 +64,11 @@ def read_as_first(data: Data, read: Callable[[], Dataset]) -> Dataset:
         return pickle.loads(copy.read_bytes())  # the files are gone, or half written
     digest = _digest(dataset, kept)
     if not first.exists():
-        _keep(dataset, digest, first)
+        _keep(dataset, digest, first, needs_copy=is_own or not can_share(_arrays(dataset)))
     if not first.exists() or (first / digest).exists():
         return dataset
     with global_generators.restored():
-        if own and _digest(read(), kept) != digest:  # the user's code draws new data in every call
+        if is_own and _digest(read(), kept) != digest:  # the user's code draws new data in every call
             return dataset
     if not copy.exists():
         raise Changed.of(f"The data {type(data).__name__}")
@@ -122,7 +133,7 @@ def _digest_on_disk(array: FileArray, kept: KeptInputs) -> bytes:
     return digest
 
 
-def _keep(dataset: Dataset, digest: str, first: Path) -> None:
+def _keep(dataset: Dataset, digest: str, first: Path, needs_copy: bool) -> None:
     """Write a folder with the digest, and with a copy if there is room. Of several processes the first one wins."""
     with contextlib.suppress(OSError), tempfile.TemporaryDirectory(dir=first.parent) as place:
         folder = Path(place, "reading")
@@ -130,7 +141,8 @@ def _keep(dataset: Dataset, digest: str, first: Path) -> None:
         (folder / digest).touch()
         room = kept_inputs.LARGEST - sum(file.stat().st_size for file in first.parent.glob("*/copy"))
         arrays = _arrays(dataset)
-        if all(type(array) is np.ndarray for array in arrays) and sum(a.nbytes for a in arrays) <= room:
+        is_in_memory = all(type(array) is np.ndarray for array in arrays)
+        if needs_copy and is_in_memory and sum(a.nbytes for a in arrays) <= room:
             with contextlib.suppress(Exception):  # the user's objects may refuse in any way
                 with open(folder / "partial", "wb") as file:
                     pickle.dump(dataset, kept_inputs.Limited(file.write, room), pickle.HIGHEST_PROTOCOL)

@@ -14,10 +14,12 @@ from raysim.core.losses import OwnLoss, Standardized, name_of
 from raysim.core.plugin import ConfigError, shown
 from raysim.data.common.convert import as_numbers, require_finite
 from raysim.data.common.first_reading import read_as_first
+from raysim.data.common.made_once import can_share, is_large, make_once, name_by_content
 from raysim.engine.examples.computed_order import AnyOrder
 from raysim.engine.examples.file_array import AnyArray, CorpusArray, FileArray, LazyArray, in_file
 from raysim.engine.machine import memory
 from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim.files import kept_inputs
 
 PIECE = 1 << 22  # numbers moved at once; small compared with the data
 LONG_ROW = 2048  # bytes from which a call for each row is faster than strips of columns
@@ -168,11 +170,12 @@ def _to_plain(name: str, value: Any, may_stay: bool) -> AnyArray:
     return array if isinstance(array, FileArray) or min(array.strides, default=0) >= 0 else array.copy()
 
 
-def reorder_examples(dataset: Dataset, order: AnyOrder, data: Data) -> Dataset:
+def reorder_examples(dataset: Dataset, order: AnyOrder, data: Data, source: Any = None) -> Dataset:
     """Return the data with its training examples in this order.
 
     They are moved in place if no example is left out and the arrays are not shared. Files on disk are not rewritten,
-    only read in this order.
+    only read in this order. A job's workers share one copy for each order. They find it by ``source``, the parts that
+    decide the arrays, or else by the arrays' content.
     """
     old = dataset.x_train, dataset.y_train
     if isinstance(old[0], CorpusArray) and isinstance(old[1], CorpusArray) and dataset.groups is None:
@@ -181,7 +184,13 @@ def reorder_examples(dataset: Dataset, order: AnyOrder, data: Data) -> Dataset:
     if len(order) == len(old[0]) and (np.diff(order) == 1).all():
         return dataset
     free = not _is_users(data) and len(order) == len(old[0])
-    x, y = (_reorder(a, order, free and _is_unshared(a, dataset)) for a in old)
+    name = None
+    kept = kept_inputs.CURRENT.get()
+    if kept and kept.is_in_worker and is_large(list(old)) and 2 * len(order) > len(old[0]):
+        name = (source and name_by_content("order", source, order)) or name_by_content("order", old, order)
+    x, y = make_once(
+        name, lambda: [_reorder(a, order, free and _is_unshared(a, dataset)) for a in old], can_share
+    )
     groups = None if dataset.groups is None else dataset.groups[order]
     return dataclasses.replace(dataset, x_train=x, y_train=y, groups=groups)
 

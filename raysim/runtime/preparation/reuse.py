@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
 
 from raysim.channel.transforms import poisons
 from raysim.core.common.equality import same
+from raysim.data.common.made_once import make_once, name_by_content
 from raysim.stored.effects import Effect, fields_without
 
 if TYPE_CHECKING:
@@ -52,7 +53,8 @@ class Reuse:
             return found[0]
         for each in self._kept.values() if piece == "data" else [kept]:  # a network holds a view of its data
             del each[self._most - 1 :]
-        kept.insert(0, (key, make()))
+        name = name_by_content(piece, key) if piece == "fingerprints" else None
+        kept.insert(0, (key, make_once(name, make)))
         return kept[0][1]
 
 

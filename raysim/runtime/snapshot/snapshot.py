@@ -16,7 +16,6 @@ import os
 import re
 import secrets
 import sys
-import tempfile
 import warnings
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
@@ -134,10 +133,7 @@ def taken(root: object, is_single: bool = False) -> Iterator[Snapshot]:
         job.pin_sources()
         held.callback(_STARTED.reset, _STARTED.set(job))
         if not is_single:
-            folder = held.enter_context(tempfile.TemporaryDirectory("", "raysim-inputs-", None, True))
-            snapshot.inputs = KeptInputs(Path(folder), _files_in(objects))
-            held.callback(snapshot.inputs.arrays.close)
-            held.callback(kept_inputs.CURRENT.reset, kept_inputs.CURRENT.set(snapshot.inputs))
+            snapshot.inputs = held.enter_context(kept_inputs.keep_inputs(_files_in(objects)))
             job.settings = snapshot.settings()
         del objects
         yield snapshot

@@ -1,0 +1,61 @@
+"""A job reads large data once, and its workers share them in each order."""
+
+import copy
+import os
+import warnings
+
+import numpy as np
+import pytest
+
+import raysim as rs
+from raysim.data.common import made_once
+from raysim.files import kept_inputs
+from tests.runtime.snapshot.test_inputs import experiment
+
+pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
+X = np.random.default_rng(0).random((1100, 1024), "f")
+ARRAYS = {"x_train": X, "y_train": np.arange(1100) % 2, "x_test": X[:4] / 2, "y_test": np.arange(4) % 2}
+
+
+@pytest.fixture
+def file(tmp_path):
+    np.savez(tmp_path / "rows.npz", **ARRAYS)
+    return tmp_path / "rows.npz"
+
+
+@pytest.mark.parametrize("kind", ["file", "arrays", "function", "no room"])
+def test_workers_share_one_copy_for_each_seed(kind, file, monkeypatch):
+    own = {"arrays": rs.data.Arrays(**ARRAYS), "function": lambda: ARRAYS}
+    sims = [experiment(own.get(kind) or rs.data.Npz(str(file)), seed=seed) for seed in (0, 1)]
+    expected = [sim.load()[0] for sim in sims]
+    if kind == "no room":
+        monkeypatch.setattr(made_once, "MEMORY_SHARE", 0)
+    with kept_inputs.keep_inputs() as kept:
+        for sim, data in zip(sims * 2, expected * 2, strict=True):
+            kept_inputs.CURRENT.set(copy.deepcopy(kept))  # as a worker gets it
+            found = sim.load()[0]
+            assert np.array_equal(found.x_train, data.x_train)
+            assert np.array_equal(found.y_train, data.y_train)
+            found.x_train[:] = 0
+            file.unlink(missing_ok=True)
+        assert kept.arrays.size == {"file": 3, "no room": 0}.get(kind, 2) * X.nbytes
+
+
+def test_each_caller_hears_the_warnings():
+    with kept_inputs.keep_inputs():
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            made_once.make_once("a", lambda: warnings.warn("odd rows", stacklevel=1))
+        with pytest.warns(UserWarning, match="odd rows"):
+            made_once.make_once("a", pytest.fail)
+
+
+def test_a_study_reads_once_to_run_and_once_to_be_read(file, tmp_path, monkeypatch, blank_figures):
+    opened = []
+    load = np.load
+    monkeypatch.setattr(np, "load", lambda path, **options: opened.append(path) or load(path, **options))
+    study = rs.Study("s", {"a": experiment(rs.data.Npz(str(file)))}, seeds=3)
+    for call in (study.run, study.read):
+        opened.clear()
+        call(tmp_path / "s")
+        assert len(opened) == 1
