@@ -31,6 +31,7 @@ from raysim.channel.exchange import (
     parts_of,
 )
 from raysim.channel.lent_values import LentValues
+from raysim.channel.plain_updates import may_sum, with_weights
 from raysim.channel.recorded import record, recorded_sum
 from raysim.channel.sending import send
 from raysim.channel.watched import READ_AT_CLIENT, watch_reads
@@ -112,10 +113,11 @@ def run_block(
     moved = None
     bits_C = None
     _follow_own_function(cohort, exchange)
-    exchange = _with_watched_function(exchange, cohort)
+    sums = may_sum(exchange, cohort.host)
+    exchange = _with_watched_function(with_weights(exchange) if sums else exchange, cohort)
     group_C = None if exchange.group_N is None else exchange.group_N[cohort.ids_C]
     one_sum = group_C is None or (group_C == group_C[0]).all()
-    if exchange.sums and cohort.layout.plain and one_sum:
+    if sums and cohort.layout.plain and one_sum:
         # Nothing changes single rows, so they need not exist.
         parts = (_summed_by_function(cohort, exchange),)
         if exchange.uplink:  # of idle attacks; the column message_bits must have no gaps
@@ -150,8 +152,8 @@ def _follow_own_function(cohort: Cohort, exchange: Exchange) -> None:
     is_own |= exchange.function in (Cohort.gradient, Cohort.train, Cohort.update)
     if not is_own and not (is_users(host.local.optimizer) and needs_loss(host.local.optimizer)):
         return
-    is_single_run = type(cohort) is Cohort  # in a stack of trials, the server's vectors are rows too
-    common = set(map(id, leaves(exchange.shared))) if is_single_run else ()
+    is_merged = getattr(cohort, "merges_trials", False)  # then the server's vectors are rows too
+    common = () if is_merged else set(map(id, leaves(exchange.shared)))
     cohort.own = OwnFunction(host.local, host.examples.shards.sizes_N[cohort.ids_C], cohort.steps_C, common)
     if is_own:
         cohort.running.in_phases = True

@@ -45,6 +45,7 @@ from raysim.channel.groups import Groups
 from raysim.channel.ledger import Ledger, sent_bits
 from raysim.channel.named_shapes import NamedShapes
 from raysim.channel.over_senders import OverSenders
+from raysim.channel.plain_updates import is_plain_update
 from raysim.channel.recorded import COMPARED, compare_with_step
 from raysim.channel.sending import honest_rows
 from raysim.channel.transforms import Compressor, for_sums
@@ -269,6 +270,7 @@ class Clients(Ledger):
         statistics_S, latest_S = statistics.for_exchange() if statistics else (None, None)
         repeat = self._repeats[name]
         self._repeats[name] += bool(uplink)
+        can_sum = sums_itself(exchange.function) or is_plain_update(exchange.function)
         return replace(
             exchange,
             shared=shared,
@@ -279,7 +281,7 @@ class Clients(Ledger):
             name=name,
             uplink=uplink,
             record=record,
-            sums=exchange.reduce in ("mean", "sum") and unchanged and sums_itself(exchange.function),
+            sums=exchange.reduce in ("mean", "sum") and unchanged and can_sum,
         )
 
     def _honest(

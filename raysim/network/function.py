@@ -89,6 +89,7 @@ class NetworkFacts:
         may_factor: the form "fused" may factor the first layer, which rounds differently; False in runs that began
             without that.
         skips_padding: likewise for its gradients on all examples of unequal clients.
+        sums_updates: likewise for the sums of a user's client function; see ``plain_updates.py``.
     """
 
     dropouts: tuple[tuple[int, ...], ...] = ()
@@ -107,6 +108,7 @@ class NetworkFacts:
     keeps_form: bool = False
     may_factor: bool = True
     skips_padding: bool = True
+    sums_updates: bool = True
 
     @property
     def plain(self) -> str:
@@ -137,6 +139,7 @@ class NetworkFacts:
             keeps_form=tree.get("keeps_form", True),
             may_factor=tree.get("may_factor", False),
             skips_padding=tree.get("skips_padding", False),
+            sums_updates=tree.get("sums_updates", False),
         )
 
 
