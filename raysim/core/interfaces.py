@@ -289,9 +289,10 @@ class RuleTraits(Plugin):
 
     Then client functions act on the last axis, so that a number may be a column [C, 1] and a shared vector rows
     [C, P]. ``round`` runs once for each experiment, in a thread of its own. Columns are float32, so 1 - β loses digits
-    for β near 1. The flag holds for raysim's own rules, not for subclasses of them. A rule of yours
-    needs none if it has only ``round``, and its client functions only train and compute number by number. With
-    the flag, a small trial must first give the results of single runs.
+    for β near 1. A small trial must first give the results of single runs.
+
+    A rule of yours needs no flag. Its client functions are then called for one experiment at a time, unless they only
+    train and compute number by number. Write False to have its experiments train one by one.
     """
     kept_rows: ClassVar[int] = 1
     """Rows of state that each client keeps at most. Memory and the noise for a privacy budget are planned with it."""

@@ -35,12 +35,15 @@ class SavedVariables:
 
     Attributes:
         functions: the user's functions among them.
+        values: all of them but numbers and texts.
+        names: the global variables that the functions name, each with the variables of its module.
         lasting: the name of something whose effects cannot be undone, such as "open"; "" if none was found.
     """
 
     def __init__(self, parts: Any) -> None:
         self.functions: list[types.FunctionType] = []
         self.lasting = ""
+        self.names: list[tuple[dict[str, Any], str]] = []
         self._undo: list[Callable[[], object]] = []
         self._bytes = 0
         seen: dict[int, Any] = {}
@@ -50,6 +53,7 @@ class SavedVariables:
             if id(value) not in seen and not isinstance(value, (int, float, str, bytes, logging.Logger)):
                 seen[id(value)] = value
                 left += self._save(value)
+        self.values = list(seen.values())
 
     def restore(self) -> None:
         """Give all of them their saved values, in place."""
@@ -124,6 +128,7 @@ class SavedVariables:
             for name in names:
                 value = space.get(name, _UNSET)
                 self._later(_restore_global, space, name, value)
+                self.names.append((space, name))
                 inside.append(value)
                 if (
                     inspect.ismodule(value)

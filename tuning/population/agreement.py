@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -11,8 +12,8 @@ from raysim.core.server import Server
 from raysim.engine.forms import FORMS
 from raysim.files import kept_inputs
 from raysim.runtime.laws.comparing import MODEL, Observed, clear_difference, nudge_model
-from raysim.runtime.laws.findings import own_parts
-from raysim.runtime.laws.laws import Breach, describe_error
+from raysim.runtime.laws.findings import own_parts, try_laws
+from raysim.runtime.laws.laws import Breach, describe_error, ignores_blocks
 from raysim.runtime.laws.specimen import METHOD, ROUNDS, Specimen, leave_no_trace, shrink, variables_of
 from raysim.runtime.prepare import Prepared
 from raysim.simulation import Simulation
@@ -21,21 +22,22 @@ from raysim.user_code.saved_variables import SavedVariables
 from .limits import differences, stackable
 from .lockstep import Lockstep
 from .merging import NotStackable
-from .own_rules import is_safe_to_vectorise
+from .own_rules import is_guarded
 
 CURE = (
     "In vectorised runs a number is a column [C, 1], and a vector of the server is rows [C, P]. Work along the last "
     "axis, as in .norm(dim=-1, keepdim=True), and do not write to these values. Or write stacks = False in the rule."
 )
+_FLOAT = re.compile(r"\d+\.\d+(e[-+]\d+)?|\d+e[-+]\d+|0x\w+")
 _VERDICTS: dict[tuple[object, ...], str] = {}
 """Why runs may not be vectorised, or "", by ``_verdict_key``."""
 
 
 def unproven_parts(simulation: Simulation) -> list[str]:
-    """Return the names of the user's parts, unless these are known to work in a stack."""
+    """Return the names of the user's parts, unless a guarded rule is the only one."""
     parts = own_parts(simulation)
     parts.pop("loss", None)  # it sees one client's batch either way
-    if list(parts) == ["rule"] and is_safe_to_vectorise(simulation.rule):
+    if list(parts) == ["rule"] and is_guarded(simulation.rule):
         return []
     return list(parts.values())
 
@@ -43,7 +45,7 @@ def unproven_parts(simulation: Simulation) -> list[str]:
 def require_agreement(simulations: Sequence[Simulation], device: str) -> None:
     """Raise NotStackable unless small copies of some of these runs give the same results together as alone."""
     first = simulations[0]
-    names = " and ".join(unproven_parts(first))
+    names = " and ".join(unproven_parts(first)) or (is_guarded(first.rule) and type(first.rule).__name__)
     if not names:
         return
     variables = variables_of(simulations)
@@ -51,17 +53,34 @@ def require_agreement(simulations: Sequence[Simulation], device: str) -> None:
         raise NotStackable(
             f"{names} cannot be tried without leaving traces, because of its '{variables.lasting}'"
         )
+    if device != "cpu" and is_guarded(first.rule) and any(name == "on_gpu" for _, name in variables.names):
+        raise NotStackable(f"{names} trains at the server, which has no GPU in vectorised runs")
     key = _verdict_key(simulations, variables)
     if key not in _VERDICTS:
         some = [simulations[i] for i in sorted({0, len(simulations) // 2, len(simulations) - 1})]
         with leave_no_trace(variables):
             specimen = Specimen.of(first, variables, device=device)
-            difference = _difference(specimen, [shrink(sim, specimen.level, device) for sim in some])
-        _VERDICTS[key] = (
-            difference and f"when runs of {names} are vectorised, {difference}. {CURE.rstrip('.')}"
-        )
+            _VERDICTS[key] = _find_objection(
+                specimen, [shrink(sim, specimen.level, device) for sim in some], names
+            )
     if _VERDICTS[key]:
         raise NotStackable(_VERDICTS[key])
+
+
+def _find_objection(specimen: Specimen, simulations: Sequence[Simulation], names: str) -> str:
+    """Return why these small runs may not be vectorised, or ""."""
+    try:
+        difference = _difference(specimen, simulations)
+    except NotStackable as refusal:
+        if unproven_parts(specimen.simulation):  # runs with other numbers may pass
+            raise
+        return str(refusal)
+    if difference:
+        cure = f". {CURE.rstrip('.')}" if unproven_parts(specimen.simulation) else ""
+        return f"when runs of {names} are vectorised, {difference}{cure}"
+    # A stack puts other clients into a block than a single run does.
+    laws = {"blocks": ignores_blocks} if is_guarded(specimen.simulation.rule) else {}
+    return "".join(str(each).rstrip(".") for each in try_laws(specimen, laws) if each.status == "broken")
 
 
 def _verdict_key(simulations: Sequence[Simulation], variables: SavedVariables) -> tuple[object, ...]:
@@ -69,6 +88,15 @@ def _verdict_key(simulations: Sequence[Simulation], variables: SavedVariables) -
     inputs = kept_inputs.CURRENT.get()  # between two jobs, a notebook may change what the code reads
     code = frozenset(function.__code__ for function in variables.functions)
     words = [repr([getattr(sim, field) for field in (*METHOD, "model")]).split() for sim in simulations]
+    if not unproven_parts(
+        simulations[0]
+    ):  # a guarded rule's verdict holds for all numbers, and any part of a stack
+        return (
+            inputs and inputs.folder,
+            code,
+            _FLOAT.sub("", " ".join(words[0])),
+            repr(simulations[0].execution),
+        )
     fixed = tuple(each[0] for each in zip(*words, strict=False) if len(set(each)) == 1)
     return inputs and inputs.folder, code, fixed, *sorted(differences(simulations))
 
@@ -89,7 +117,11 @@ def vectorises(specimen: Specimen) -> Breach | str | None:
         if refusal.__cause__ is None:
             return str(refusal)
         difference = describe_error(refusal)
-    return Breach(f"beside a run with other numbers, {difference}", CURE) if difference else None
+    if not difference:
+        return None
+    if is_guarded(sim.rule) and not unproven_parts(sim):  # it has not claimed to keep this law
+        return f"its runs train one by one, since beside another run {difference}"
+    return Breach(f"beside a run with other numbers, {difference}", CURE)
 
 
 def _difference(specimen: Specimen, simulations: Sequence[Simulation]) -> str:
@@ -114,7 +146,7 @@ def _difference(specimen: Specimen, simulations: Sequence[Simulation]) -> str:
         compared += 1
         if difference := clear_difference(alone, lambda start, place=place: together(start)[place]):
             return difference
-    if not compared:
+    if not compared and unproven_parts(specimen.simulation):
         raise NotStackable("the runs that were to show whether they can be vectorised have diverged")
     return ""
 

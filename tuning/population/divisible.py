@@ -20,11 +20,12 @@ from raysim.simulation import Simulation
 
 from .agreement import unproven_parts
 from .limits import stackable
+from .own_rules import count_kept_rows, is_guarded
 
 
 def may_be_divisible(simulation: Simulation) -> bool:
     """Return whether an experiment's fields allow it. The rows that clients keep lie in one tensor for all trials."""
-    keeps_rows = simulation.rule.kept_rows or simulation.uplink or simulation.local.keep_state
+    keeps_rows = count_kept_rows(simulation.rule) or simulation.uplink or simulation.local.keep_state
     if keeps_rows or simulation.placement.device == "cuda":
         return False
     return not (stackable([simulation]) or unproven_parts(simulation))
@@ -36,6 +37,11 @@ def is_divisible(simulations: Sequence[Simulation]) -> bool:
     if not all(map(may_be_divisible, simulations)):
         return False
     with threads(simulations[0].placement.threads):
-        return all(
-            ready.form == "fused" and not ready.sizes.kept_client for ready in map(prepare, simulations)
-        )
+        blocks = set()
+        for ready in map(prepare, simulations):
+            if ready.form != "fused" or ready.sizes.kept_client:
+                return False
+            blocks.add(ready.block)
+    return len(blocks) == 1 or not is_guarded(
+        simulations[0].rule
+    )  # such a rule gets the first trial's blocks

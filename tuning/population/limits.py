@@ -25,7 +25,7 @@ from raysim.simulation import Simulation
 from raysim.stopping import Ending
 from raysim.stored.effects import NO_NUMBER, Effect, fields_without, has_effect
 
-from .own_rules import is_safe_to_vectorise
+from .own_rules import is_guarded
 
 T = TypeVar("T")
 
@@ -47,10 +47,6 @@ _REASONS = {
     "evaluation.statistics": "running statistics are estimated again for each experiment",
 }
 """Why a stack does not follow other fields."""
-_CURE = (
-    ". To vectorise its runs, write stacks = True in its class. Its client functions must then also take a column "
-    "[C, 1] for a number, and rows [C, P] for a vector"
-)
 
 
 def stackable_groups(
@@ -140,8 +136,7 @@ def _unsupported_values(simulation: Simulation) -> Iterator[str]:
     if simulation.execution.form not in ("auto", *shared):
         yield f"execution.form is {simulation.execution.form}"
     if not _stacks(simulation.rule):
-        cure = "" if type(simulation.rule).__module__.startswith("raysim.") else _CURE
-        yield f"rule.{type(simulation.rule).__name__} is not known to work in vectorised runs{cure}"
+        yield f"rule.{type(simulation.rule).__name__} is not known to work in vectorised runs"
     if isinstance(simulation.model, ModelWithKinds):
         yield "its clients have different networks"
     if simulation.local.is_own:
@@ -181,8 +176,8 @@ def _unsupported_transforms(uplink: Sequence[Transform]) -> Iterator[str]:
 
 
 def _stacks(rule: Rule) -> bool:
-    """Return whether a rule is known to work on a stack. A subclass of raysim's must declare it again."""
-    if is_safe_to_vectorise(rule):
+    """Return whether a rule may be tried in a stack. Each of raysim's own must declare it."""
+    if is_guarded(rule):
         return True
     says = next(c for c in type(rule).__mro__ if "stacks" in vars(c))
     return rule.stacks and (says is type(rule) or says.__module__.partition(".")[0] != "raysim")

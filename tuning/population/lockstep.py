@@ -30,10 +30,11 @@ from raysim.stored.manifest import CheckpointError
 
 from .evaluating import evaluate_models
 from .merging import NotStackable
+from .own_rules import Guard, is_guarded
 from .stack import StackedHost
 from .trial import Measured, Request, StackMember
 
-_ROUNDING = ("may_factor", "skips_padding")
+_ROUNDING = ("may_factor", "skips_padding", "sums_updates")
 """The ``NetworkFacts`` with which a stack goes on as it began."""
 
 
@@ -66,6 +67,10 @@ class Lockstep:
         self._host = StackedHost(ready.setup, ready.device, optimizers, block, is_divisible)
         if not self._host.host.form.stacks:
             raise NotStackable("its network trains one client after the other on this device")
+        self._guard = None
+        if is_guarded(simulations[0].rule):
+            self._host.guarded_block = ready.block
+            self._guard = Guard(simulations, self._host.rows, ready.P)
         self._ready = replace(ready, block=block)
         self.trials = [
             StackMember(replace(self._ready, simulation=s), i, Server(ready.initial()), plan, self._host)
@@ -102,7 +107,7 @@ class Lockstep:
                 while self.round < until and not self.over:
                     live = [t for t in self.trials if not t.over]
                     begin = time.perf_counter()
-                    _run_round(self._host, live, pool)
+                    _run_round(self._host, live, pool, self._check_rule)
                     if self._has_own_code and global_generators.state() != undrawn:
                         raise NotStackable(
                             "a part draws from a global random generator, which each run seeds"
@@ -120,6 +125,11 @@ class Lockstep:
                 for trial in self.trials:  # the pool waits for their threads
                     trial.fleet.close()
                 raise
+        self._check_rule(is_thorough=True)
+
+    def _check_rule(self, is_thorough: bool = False) -> None:
+        if self._guard:
+            self._guard.check(is_thorough)
 
     def release(self) -> None:
         """Free the memory for training. The trials refer to each other, so they are collected only much later."""
@@ -186,16 +196,19 @@ class Lockstep:
             raise NotStackable(f"an audit has failed ({error.state.plain.rstrip('.')})") from None
 
 
-def _run_round(host: StackedHost, live: list[StackMember], pool: Executor) -> None:
-    """Run a round of every trial, computing requests of the same kind together."""
+def _run_round(host: StackedHost, live: list[StackMember], pool: Executor, check: Callable[[], None]) -> None:
+    """Run a round of every trial, computing requests of the same kind together; ``check`` follows each turn."""
     pending = [(trial, trial.begin_round(pool)) for trial in live]
     while groups := _group_requests([(trial, request) for trial, request in pending if request is not None]):
         pending = []
         for group in groups:
             requests = [request for _, request in group]
             numbers = [trial.number for trial, _ in group]
+            check()
             answers = host.answers(requests, numbers)
+            check()
             pending += [(trial, trial.resume_round(a)) for (trial, _), a in zip(group, answers, strict=True)]
+    check()
 
 
 def _group_requests(asked: list[tuple[StackMember, Request]]) -> list[list[tuple[StackMember, Request]]]:

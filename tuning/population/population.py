@@ -41,6 +41,7 @@ from .divisible import is_divisible
 from .limits import differences, stackable, stackable_groups as stackable_groups
 from .lockstep import Lockstep
 from .merging import NotStackable
+from .own_rules import count_kept_rows
 
 ALONE = 1 << 26  # bytes of a trial; see ``require_gain``
 
@@ -181,7 +182,8 @@ class Population:
         chosen = ready.form == "loop" and sim.execution.form == "auto"
         alone_on_gpu = ready.device != "cpu" and ready.block == 1 and not ready.network.loss.of_batch
         if chosen and (alone_on_gpu or suits_a_stack(ready.network, usual_batch(ready.shards, sim.local))):
-            ready = prepare(sim.replaced(execution=replace(sim.execution, form="stacked")))
+            stacked = prepare(sim.replaced(execution=replace(sim.execution, form="stacked")))
+            ready = replace(stacked, block=ready.block)  # a guarded rule gets the blocks of a single run
         if not FORMS[ready.form].stacks:
             raise NotStackable(
                 f"its network trains one client after the other (execution.form is {ready.form})"
@@ -198,7 +200,8 @@ class Population:
         """Return the memory that a trial adds to a stack. The data and the block in training are shared."""
         ready = replace(self.ready, simulation=simulation)
         sizes = ready.sizes
-        kept = ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
+        unused = simulation.rule.kept_rows - count_kept_rows(simulation.rule)
+        kept = ready.shards.number * (sizes.kept_client + sizes.maybe_kept - unused * sizes.model)
         gathered = ready.cohort if simulation.rule.gathers else 0
         return kept + (gathered + TRIAL_MODELS) * sizes.model
 

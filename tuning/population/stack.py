@@ -19,6 +19,8 @@ from torch import Tensor
 
 from raysim.channel.answer import BlockResult, Parts, memory_key, on_device, run_block
 from raysim.channel.exchange import Exchange, Partial, Reduce, name_of
+from raysim.channel.lent_values import LentValues
+from raysim.channel.plain_updates import is_plain_update, may_sum
 from raysim.core.gpu_arithmetic import with_gpu_arithmetic
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
@@ -40,6 +42,7 @@ from raysim.rules.averaging import local_update
 from raysim.rules.fedprox import proximal_update
 
 from .merging import NotStackable, Varied, differing_fields, merge_values, rows_of
+from .own_rules import can_merge, is_by_number, require_plain_exchanges
 from .trial import Mix
 
 Numbers = tuple[Any, Any, Sequence[Rate]]
@@ -115,6 +118,7 @@ class StackedCohort(Cohort):
         self.stack, self.clients, self.trials = stack, b - a, (first, last)
         self.request = request.with_values(map(self.value, request.values))
         """The exchange with the values for these rows."""
+        self.merges_trials = len(stack.trials) > 1
         state = ClientState(host.rows, stack.kept_ids[begin:end], request.measure)
         super().__init__(
             host,
@@ -269,14 +273,19 @@ SHARING = 3
 """The trials for which a divisible stack of any size chooses its algorithms."""
 
 
-def _can_postpone(call: Exchange, trials: int) -> bool:
+def _can_postpone(call: Exchange, host: Host, trials: int) -> bool:
     """Return whether each of so many trials is to train on one core, beside others; the bits are the same.
 
     That spares the cores most of their waiting for each other. The client function must not read its result.
     """
     cores = threads.for_clients()
     busy = trials / (cores * math.ceil(trials / cores))
-    return call.function in (local_update, proximal_update) and trials >= cores > 1 and busy >= 0.75
+    is_plain = is_plain_update(call.function) and may_sum(call, host)
+    return (
+        (is_plain or call.function in (local_update, proximal_update))
+        and trials >= cores > 1
+        and busy >= 0.75
+    )
 
 
 class StackedHost:
@@ -303,6 +312,8 @@ class StackedHost:
         self.optimizers = [with_layers(optimizer, self.host.layout.parameters) for optimizer in optimizers]
         self.block = rows
         self.is_divisible = is_divisible
+        self.guarded_block = 0
+        """The clients in a block of a single run, if the rule is guarded; see ``own_rules.py``."""
         self._plan: StackPlan | None = None
         self._planned_rows = rows
         self._postponed: list[Callable[[], None]] | None = None
@@ -351,14 +362,14 @@ class StackedHost:
         first = calls[0]
         self.rows.admit((first.plan.ids_C[:, None] * len(self.optimizers) + np.array(trials)).reshape(-1))
         try:
-            if self.is_divisible or self._factors(first):
+            if rows := self._rows_apart(calls):
                 # Each trial sums by itself, and all share the products of their examples.
                 each = zip(calls, trials, strict=True)
-                stacks = [self._blocks([call], [t], first.plan, APART * self.block) for call, t in each]
+                stacks = [self._blocks([call], [t], first.plan, rows) for call, t in each]
             else:  # a function's own sum would mix the trials
                 as_rows = [replace(first, sums=False), *calls[1:]]
                 stacks = [self._blocks(as_rows, trials, first.plan, self.block)]
-            self._postponed = [] if _can_postpone(first, len(stacks)) else None
+            self._postponed = [] if _can_postpone(first, self.host, len(stacks)) else None
             so_far: Sequence[Sums] = ()
             for so_far in zip(*stacks, strict=True):
                 self._finish_block(so_far)
@@ -370,6 +381,19 @@ class StackedHost:
             raise NotStackable(
                 f"{name_of(first.function)} fails in vectorised runs: {type(error).__name__}: {text}"
             ) from error
+
+    def _rows_apart(self, calls: Sequence[Exchange]) -> int:
+        """Return the rows of a block if each trial is to have its own blocks; else 0."""
+        function = calls[0].function
+        if self.guarded_block:
+            require_plain_exchanges(calls)
+            if not is_by_number(function) or any(map(callable, calls[0].shared)):
+                if self.guarded_block == 1:
+                    raise NotStackable(f"{name_of(function)} is called for one client at a time")
+                return self.guarded_block
+            if not can_merge(calls):
+                return APART * self.block
+        return APART * self.block if self.is_divisible or self._factors(calls[0]) else 0
 
     def _finish_block(self, of_stacks: Sequence[Sums]) -> None:
         """Run the postponed jobs side by side, and add up the results."""
@@ -385,7 +409,7 @@ class StackedHost:
         # A later exchange keeps the blocks of the first, whose gradients the form may still have.
         is_later = call.number > 0 and not call.measure and host.network.facts.skips_padding
         if (
-            not (call.sums or is_later)
+            not (may_sum(call, host) or is_later)
             or host.form_name != "fused"
             or not host.layout.plain
             or host.local.keep_state
@@ -419,7 +443,7 @@ class StackedHost:
             if self.is_divisible:
                 cohort.sharing = SHARING
             try:
-                sums.note(run_block(cohort, cohort.request, sums.add), end - begin)
+                sums.note(run_block(cohort, self._lend_values(cohort.request), sums.add), end - begin)
             except Exception as error:
                 if out_of_memory(error) and cohort.state.changed:
                     raise NotStackable("memory ran out while clients changed their state") from None
@@ -430,7 +454,7 @@ class StackedHost:
             cohort = StackedCohort(
                 host, small, 0, len(small.rows.ids_C), replace(request, measure=True), numbers
             )
-            run_block(cohort, cohort.request, lambda *_: ())
+            run_block(cohort, self._lend_values(cohort.request), lambda *_: ())
             return cohort.state
 
         kind = memory_key(request)
@@ -441,6 +465,12 @@ class StackedHost:
                 pass
             yield sums
 
+    def _lend_values(self, request: Exchange) -> Exchange:
+        """A guarded rule's client function may write to its arguments, as in a single run."""
+        if not self.guarded_block or request.function in (local_update, proximal_update):
+            return request
+        return replace(request, shared=LentValues(request.shared).for_block())
+
     def _stack_plan(self, base: RoundPlan, trials: np.ndarray, rows: int) -> StackPlan:
         """The plan of the stack, built again only if cohort, weights, trials or blocks change."""
         last = self._plan
@@ -448,6 +478,7 @@ class StackedHost:
             last is None
             or last.base.ids_C is not base.ids_C
             or last.base.round != base.round
+            or last.base.tasks is not base.tasks
             or not np.array_equal(last.base.weight_C, base.weight_C)
             or not np.array_equal(last.trials, trials)
             or rows != self._planned_rows

@@ -27,6 +27,7 @@ from . import population
 from .divisible import is_divisible, may_be_divisible
 from .limits import stackable_groups
 from .merging import NotStackable
+from .own_rules import is_guarded
 from .population import Progress, Tell
 
 Outcome = pd.DataFrame | Exception
@@ -83,7 +84,7 @@ def run_stack(
     def run_alone(run: PlannedRun) -> None:
         run_stack(runner, [run], store, may_divide=may_divide)
 
-    if may_divide and len(runs) > 1 and _should_divide(runner, runs, store):
+    if len(runs) > 1 and _should_divide(runner, runs, store, may_divide):
         runner.each(run_alone, runs)
         return
     folder = _folder_of(runner, runs, store)
@@ -103,7 +104,7 @@ def run_stack(
             store.tell(line)
         if isinstance(tables, list):
             store.keep({run.key: table for run, table in zip(runs, tables, strict=True)}, seconds / len(runs))
-        elif len(runs) == 1 and may_divide and isinstance(tables, NotStackable):
+        elif len(runs) == 1 and may_divide and _may_succeed_alone(runs[0], tables):
             del tables
             run_stack(runner, runs, store, watch)
         elif len(runs) == 1:
@@ -114,6 +115,11 @@ def run_stack(
             runner.each(run_alone, runs)
         if folder:
             shutil.rmtree(folder, ignore_errors=True)
+
+
+def _may_succeed_alone(run: PlannedRun, error: Exception) -> bool:
+    """A guarded rule may fail in any way if it uses something that stacks lack."""
+    return isinstance(error, NotStackable) or is_guarded(run.simulation.rule)
 
 
 def _name_of(runs: Sequence[PlannedRun], store: Store) -> str:
@@ -130,14 +136,14 @@ def _has_checkpoint(runner: Runner, runs: Sequence[PlannedRun], store: Store) ->
     return folder is not None and (folder / STATE).exists()
 
 
-def _should_divide(runner: Runner, runs: Sequence[PlannedRun], store: Store) -> bool:
+def _should_divide(runner: Runner, runs: Sequence[PlannedRun], store: Store, may_divide: bool) -> bool:
     """Return whether each run is to have its own worker. That is more work in all, so it takes only free ones.
 
     Runs that were stopped go on as they began, to use their checkpoints.
     """
     if any(_has_checkpoint(runner, [run], store) for run in runs):
         return True
-    if runner.count_free_workers() < len(runs) or _has_checkpoint(runner, runs, store):
+    if not may_divide or runner.count_free_workers() < len(runs) or _has_checkpoint(runner, runs, store):
         return False
     simulations = [runner.hardware.place_run(run.simulation) for run in runs]
     if not all(map(may_be_divisible, simulations)):

@@ -83,6 +83,8 @@ def test_a_rule_may_look_at_the_step_size_and_at_what_all_have_in_common():
 class Unknown(Averaging):
     """A rule of one's own."""
 
+    stacks = False
+
 
 @pytest.mark.parametrize(
     ("change", "words"),
