@@ -120,6 +120,7 @@ def test_private_names_stay_in_their_file():
             "_input_metadata",
             "_non_persistent_buffers_set",
         }
+        own.add("_untyped_storage")  # torch pickles typed storages, whose public methods warn
         own.add("_run_exitfuncs")  # atexit has no public way to run its handlers
         own.add("_getvalue")  # Numba's documented way to return a structure from an intrinsic
         own |= {"_load_from_state_dict", "_load_state_dict_pre_hooks"}  # show which layers load any shape

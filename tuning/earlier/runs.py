@@ -29,6 +29,7 @@ from raysim.simulation import Simulation
 from ..definition import SweepDefinition
 from ..population import stackable
 from ..population.merging import same
+from ..population.own_rules import is_guarded
 from ..records import UNRECORDED, Run
 
 
@@ -91,7 +92,7 @@ def _could_stack(simulation: Simulation) -> bool:
     """Return whether an earlier release could train an experiment in a stack, which had fewer fields then."""
     evaluation = simulation.evaluation
     later = simulation.keep, simulation.devices, evaluation.test, evaluation.unseen, evaluation.metrics
-    return not any(later) and not stackable([simulation])
+    return not (any(later) or is_guarded(simulation.rule) or stackable([simulation]))
 
 
 def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
