@@ -45,6 +45,8 @@ if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
 PERIOD = 0.2  # seconds between requests for the coordinator's events
+FOR_FIGURES = ("pandas", "matplotlib.figure", "matplotlib.backends.backend_agg")
+"""What this process imports to draw the learning curves of a run with a folder."""
 
 
 class CoordinatorLost(HostLost):
@@ -72,7 +74,7 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
 def _run_to_end(follower: _Follower, sources: Sources) -> Outcome:
     placement = follower.simulation.placement
     own_files = {"", *(file for file, _ in sources.files.values())} if sources.words else set()
-    placement_groups.connect(placement)
+    placement_groups.connect(placement, imports=FOR_FIGURES if follower.place else ())
     started = waiting_actors.take(placement) or _start_actors(
         placement, _reserve_resources(placement, follower.place, follower.tell)
     )

@@ -12,4 +12,4 @@ waiting_actors.py     keeps actors alive for the next run
 
 from raysim.core.machine.imports import preload
 
-preload("raysim.channel.answer")  # only a new actor gets here without torch
+preload("raysim.channel.answer", "raysim.rules")  # only a new actor gets here without torch

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import functools
+import importlib.util
 import logging
 import os
 import re
@@ -14,8 +15,8 @@ import sys
 import tempfile
 import threading
 import warnings
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -42,11 +43,12 @@ ATTEMPTS = 3
 _started: list[str] = []
 
 
-def start(cpus: int = 1) -> None:
+def start(cpus: int = 1, imports: Sequence[str] = ()) -> None:
     """Start Ray and join it.
 
     Args:
         cpus: the least number of CPUs that it counts; it has one for each core otherwise.
+        imports: modules that this process needs later, and imports while it waits for Ray.
 
     Raises:
         ConfigError: Ray has failed to start several times.
@@ -59,13 +61,53 @@ def start(cpus: int = 1) -> None:
     # Ray would free objects once a second, and its store would hold the models and sums of two rounds.
     os.environ.setdefault("RAY_free_objects_batch_size", "1")
     os.environ.setdefault(DIRECT, str(1 << 20))
+    # Ray would start a worker for each CPU and wait for them, but actors with their own environment cannot use them.
+    os.environ.setdefault("RAY_enable_worker_prestart", "0")
+    os.environ.setdefault("RAY_prestart_worker_first_driver", "0")
     # Ray would also count Apple's GPU, and NVIDIA's beside a torch that cannot use them.
     gpus = torch.cuda.device_count() if torch.cuda.is_available() else 0
     quiet = {"log_to_driver": False, "logging_level": logging.ERROR}
     resources = {"num_cpus": max(cpus, cores()), "num_gpus": gpus, "object_store_memory": object_store()}
-    _start_with_retries(resources | _folders() | quiet)
+    with _skip_unused_steps(), _import_while_agents_start(imports):
+        _start_with_retries(resources | _folders() | quiet)
     end_by_sigkill(ray_internals.global_node)
     _started.append(ray.get_runtime_context().gcs_address)
+    atexit.register(_shut_down)
+
+
+def _shut_down() -> None:
+    """Ray's own exit handler would wait half a second for logs, which this Ray does not forward."""
+    if started_here():
+        ray.shutdown()
+
+
+@contextmanager
+def _skip_unused_steps() -> Iterator[None]:
+    """A Ray that starts within this context has no processes for autoscaling and for forwarding logs."""
+    steps = ["start_monitor", "start_log_monitor"]
+    # Ray would import the packages of ray[default] only to see that they are installed.
+    if all(map(importlib.util.find_spec, ("aiohttp_cors", "opencensus"))):
+        steps.append("dashboard_error")
+    with ExitStack() as stack:
+        for step in steps:
+            stack.enter_context(ray_internals.NAMES.replace(step, lambda *_: None))
+        yield
+
+
+def _import_while_agents_start(modules: Sequence[str]) -> AbstractContextManager[None]:
+    """Import modules in the seconds in which ``ray.init`` would only poll its new raylet.
+
+    A thread cannot do this safely, since Ray forks and imports too.
+    """
+    start_raylet = ray_internals.start_raylet
+
+    def start_and_import(*arguments: Any, **named: Any) -> None:
+        start_raylet(*arguments, **named)
+        for name in modules:
+            with suppress(Exception):  # it is no failure of Ray, and is raised again where the module is used
+                importlib.import_module(name)
+
+    return ray_internals.NAMES.replace("start_raylet", start_and_import)
 
 
 def _start_with_retries(options: dict[str, Any]) -> None:

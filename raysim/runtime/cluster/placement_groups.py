@@ -7,7 +7,7 @@ import logging
 import math
 import os
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,10 +37,10 @@ START = 300.0  # seconds for actors to start: each imports torch, and small mach
 
 
 @handlers_kept()
-def connect(placement: Placement) -> None:
+def connect(placement: Placement, imports: Sequence[str] = ()) -> None:
     """Join the cluster at ``placement.address``, keep the one already joined, or start Ray on this machine.
 
-    Within a job, the default is the job's cluster.
+    Within a job, the default is the job's cluster. For ``imports``, see ``local_ray.start``.
 
     Raises:
         ConfigError: nothing answers at the address, or this process has joined another cluster.
@@ -53,7 +53,7 @@ def connect(placement: Placement) -> None:
     address = placement.address or ("auto" if IN_JOB in os.environ else None)
     if address is None:
         _require_memory(placement)
-        local_ray.start(math.ceil(placement.actors * placement.cpus_per_actor))
+        local_ray.start(math.ceil(placement.actors * placement.cpus_per_actor), imports)
         return
     require_answer(address)
     try:
