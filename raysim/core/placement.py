@@ -38,8 +38,8 @@ class Placement(Plugin):
       operations per second on CPUs, with 16 cores for networks that can run as ``fused`` (see ``Execution``) and one
       for others;
     - the network runs on the GPU, and at least half of the GPU's memory is free or in torch's cache;
-    - the experiment has no code of your own other than data, model, loss and evaluation, and the training code of a
-      script for a GPU, since such code may create tensors on the CPU;
+    - the experiment has no code of your own other than data, model, loss and evaluation, a rule that passes a short
+      trial on the GPU, and the training code of a script for a GPU, since such code may create tensors on the CPU;
     - Ray has reserved a GPU for the process, if the process is a Ray task or actor, as in sweeps.
 
     Otherwise it takes the CPU. GPUs are those of ``torch.cuda``; Apple's is not used. A resumed run stays on the

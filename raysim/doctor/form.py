@@ -24,12 +24,13 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
     """
     from raysim.engine.execution import usual_batch
     from raysim.engine.forms.fused_choice import against_fused
+    from raysim.runtime.laws.on_gpu import find_rule_obstacle
     from raysim.runtime.prepare import prepare
 
     try:
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", UserWarning)
-            ready = prepare(simulation)
+            ready = prepare(simulation, try_rule=find_rule_obstacle)
             if here:
                 ready.require_step()
     except (ConfigError, DataError) as error:

@@ -27,6 +27,7 @@ from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.earlier.checkpoint_choices import read_choices, with_rounds_as_begun
 from raysim.runtime.earlier.reader_corrections import data_to_resume_on
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
+from raysim.runtime.laws.on_gpu import find_rule_obstacle
 from raysim.runtime.listeners.events import EventLog, Watch
 from raysim.runtime.listeners.telemetry import Telemetry
 from raysim.runtime.outcome import Outcome
@@ -176,7 +177,7 @@ class Conductor:
 
     def _begin(self, resumed: ResumeChoices | None, read: Dataset | None) -> None:
         with self._log.warnings_added():
-            ready = prepare(self._simulation, resumed, read, self._found)
+            ready = prepare(self._simulation, resumed, read, self._found, try_rule=find_rule_obstacle)
             if self._folder and self._gave_up:
                 self._folder.begin_again()
             elif self._folder:
@@ -220,7 +221,7 @@ def coordinator_of(
     """
     log = EventLog(watch)
     with log.warnings_added():
-        return _start_coordinator(prepare(simulation, found=found), log)
+        return _start_coordinator(prepare(simulation, found=found, try_rule=find_rule_obstacle), log)
 
 
 def _start_coordinator(

@@ -43,6 +43,7 @@ from raysim.rules.asynchronous import pace_of
 from raysim.runtime import restarts
 from raysim.runtime.preparation import least_memory, reuse
 from raysim.runtime.preparation.client_kinds import kinds_of
+from raysim.runtime.preparation.device import RuleTrial
 from raysim.runtime.preparation.execution_stage import choose_computing
 from raysim.runtime.preparation.message_stage import build_channel, build_times, with_named_nodes
 from raysim.runtime.preparation.network_choice import tell_of_plain_copies
@@ -204,6 +205,7 @@ def prepare(
     resumed: ResumeChoices | None = None,
     read: Dataset | None = None,
     found: SharedState = restarts.NOTHING,
+    try_rule: RuleTrial | None = None,
 ) -> Prepared:
     """Load the data, check the network, and choose form and block.
 
@@ -212,13 +214,14 @@ def prepare(
         resumed: the earlier choices, if the run is resumed.
         read: the data, if they are read already.
         found: what earlier attempts have added to the rows (see ``restarts.py``).
+        try_rule: see ``choose_device``.
 
     Raises:
         ConfigError: the experiment does not fit its data or this machine.
     """
     require_portable()
     dataset, shards = _load_data(simulation, read)
-    attempt = functools.partial(_prepare_on, simulation, dataset, shards, resumed)
+    attempt = functools.partial(_prepare_on, simulation, dataset, shards, resumed, try_rule)
     # The checks may find buffers that training changes; the run is then prepared again.
     ready = attempt(found) if resumed else restarts.repeat_attempt(attempt, found)
     if ready.form == "fastest" and not simulation.placement.actors:  # forms are timed before the run's check
@@ -229,7 +232,12 @@ def prepare(
 
 
 def _prepare_on(
-    sim: Simulation, dataset: Dataset, shards: Shards, resumed: ResumeChoices | None, found: SharedState
+    sim: Simulation,
+    dataset: Dataset,
+    shards: Shards,
+    resumed: ResumeChoices | None,
+    try_rule: RuleTrial | None,
+    found: SharedState,
 ) -> Prepared:
     build = functools.partial(build_network, sim, dataset, shards, resumed, found)
     is_usual = found == restarts.NOTHING and not resumed
@@ -244,7 +252,9 @@ def _prepare_on(
     fit_statistics(sim, network, dataset, shards, layout.statistics)
     roster = roster_of(dataset, shards, who_trains(sim.evaluation, shards, sim.seed))
     channel = build_channel(sim, dataset, shards, layout, roster, resumed is not None)
-    device, unused, form, block, forms, built = choose_computing(sim, dataset, shards, networks, resumed)
+    device, unused, form, block, forms, built = choose_computing(
+        sim, dataset, shards, networks, resumed, try_rule
+    )
     block = block_for_optimizer(sim.local, layout, block, form, resumed is not None)
     count_flops = lambda: max(each.flops for each in built) if built else training_flops(network, dataset)
     times = build_times(sim, shards, roster, count_flops)

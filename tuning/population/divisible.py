@@ -15,6 +15,7 @@ from collections.abc import Sequence
 
 from raysim.engine.machine.threads import threads
 from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim.runtime.laws.on_gpu import find_rule_obstacle
 from raysim.runtime.prepare import prepare
 from raysim.simulation import Simulation
 
@@ -38,7 +39,8 @@ def is_divisible(simulations: Sequence[Simulation]) -> bool:
         return False
     with threads(simulations[0].placement.threads):
         blocks = set()
-        for ready in map(prepare, simulations):
+        for sim in simulations:
+            ready = prepare(sim, try_rule=find_rule_obstacle)
             if ready.form != "fused" or ready.sizes.kept_client:
                 return False
             blocks.add(ready.block)

@@ -33,6 +33,7 @@ from raysim.report.headline import is_personal, metrics_table
 from raysim.result import Result
 from raysim.runtime.jobs.checkpoints import FACTS, SingleRun, read_facts, train_to_end
 from raysim.runtime.launch import needs_actor
+from raysim.runtime.laws.on_gpu import find_rule_obstacle
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.simulation import Simulation
 
@@ -176,13 +177,13 @@ class Population:
     def ready(self) -> Prepared:
         """The first experiment, prepared in a form that stacks."""
         sim = self.simulations[0]
-        ready = prepare(sim)
+        ready = prepare(sim, try_rule=find_rule_obstacle)
         ready.require_step()
         # The clients of a single run may be too few for a stack, but here those of all trials share it.
         chosen = ready.form == "loop" and sim.execution.form == "auto"
         alone_on_gpu = ready.device != "cpu" and ready.block == 1 and not ready.network.loss.of_batch
         if chosen and (alone_on_gpu or suits_a_stack(ready.network, usual_batch(ready.shards, sim.local))):
-            stacked = prepare(sim.replaced(execution=replace(sim.execution, form="stacked")))
+            stacked = prepare(sim.replaced({"execution.form": "stacked"}), try_rule=find_rule_obstacle)
             ready = replace(stacked, block=ready.block)  # a guarded rule gets the blocks of a single run
         if not FORMS[ready.form].stacks:
             raise NotStackable(

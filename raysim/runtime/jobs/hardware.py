@@ -31,6 +31,7 @@ from raysim.files.file_systems import reason
 from raysim.report.units import count_text
 from raysim.runtime.jobs.local_room import WORTH, Kind, count_processes, find_kinds, measure_each
 from raysim.runtime.jobs.runner import PoolRunner
+from raysim.runtime.laws.on_gpu import find_rule_obstacle
 from raysim.runtime.preparation.device import find_obstacle, has_usable_gpu, written_for_gpu
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
@@ -392,7 +393,9 @@ def _examine_kind(ready: Prepared, kind: Kind, seeds: int) -> _Fit:
     """A process needs the memory to hold the data, and to train the whole round of each of its stacks at once."""
     sim = ready.simulation
     parts = ready.setup.module, ready.network, ready.setup.dataset, ready.shards
-    obstacle = "" if ready.device == "cuda" else find_obstacle(sim, *parts, written_for_gpu(sim))
+    obstacle = (
+        "" if ready.device == "cuda" else find_obstacle(sim, *parts, written_for_gpu(sim), find_rule_obstacle)
+    )
     if obstacle or ready.network.facts.uncalled:  # only the user's function knows what it needs
         return _Fit(obstacle)
     sizes = ready.sizes

@@ -17,6 +17,7 @@ from raysim.engine.machine import allocator, memory
 from raysim.engine.machine.gpu_choice import CORE_FLOPS, training_flops
 from raysim.engine.machine.threads import threads
 from raysim.runtime.launch import with_absolute_paths
+from raysim.runtime.laws.on_gpu import find_rule_obstacle
 from raysim.runtime.preparation.footprint import footprint
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.preparation.sizes import LIBRARIES
@@ -75,7 +76,7 @@ def measure_each(kinds: list[Kind], measure: Callable[[Prepared, Kind], T]) -> l
         warnings.simplefilter("ignore")
         for kind in kinds:
             with contextlib.suppress(Exception), threads(kind.simulation.placement.threads):
-                results.append(measure(prepare(kind.simulation), kind))
+                results.append(measure(prepare(kind.simulation, try_rule=find_rule_obstacle), kind))
     return results
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 TRIED = ("data", "partition", "model", "loss", "evaluation", "stop", "loggers", "public")
 """Fields whose custom code is tested on the GPU before a run, finds its device, or never runs there."""
+RuleTrial = Callable[["Simulation"], str]
+"""``find_rule_obstacle``. Callers pass it in, since it prepares an experiment itself."""
 MPS = ("CUDA_MPS_PIPE_DIRECTORY", "/tmp/nvidia-mps")
 """Environment variable and default folder of NVIDIA's Multi-Process Service."""
 
@@ -61,6 +64,7 @@ def choose_device(
     shards: Shards,
     resumed: ResumeChoices | None,
     given: nn.Module | None = None,
+    try_rule: RuleTrial | None = None,
 ) -> tuple[str, str]:
     """Choose between this process's GPU and its CPUs, as ``Placement.device`` describes.
 
@@ -72,6 +76,7 @@ def choose_device(
         shards: each client's examples.
         resumed: the choices of a run that continues; None for a new run.
         given: the network as the model has built it.
+        try_rule: without it, a rule of the user's keeps the run on the CPU.
 
     Returns:
         "cpu" or "cuda", and advice if a GPU would be worth using but is not used.
@@ -84,7 +89,7 @@ def choose_device(
     is_meant = written_for_gpu(simulation, given)
     if not (is_meant or worth_gpu(network, dataset, shards, simulation.local, cohort, simulation.execution)):
         return "cpu", ""
-    reason = find_obstacle(simulation, module, network, dataset, shards, is_meant)
+    reason = find_obstacle(simulation, module, network, dataset, shards, is_meant, try_rule)
     if not reason:
         return "cuda", ""
     return (
@@ -100,11 +105,17 @@ def find_obstacle(
     dataset: Dataset,
     shards: Shards,
     is_meant: bool,
+    try_rule: RuleTrial | None = None,
 ) -> str:
     """Return why an experiment should avoid this process's GPU, or ""; ``is_meant`` is from ``written_for_gpu``."""
-    return (
-        _own_code(sim, is_meant) or _gpu_busy_reason() or failure_on("cuda", module, network, dataset, shards)
-    )
+    untried = _untried_parts(sim, is_meant)
+    for where in untried:
+        if not (try_rule and where.startswith("rule")):
+            return f"{where} has code of your own, which may need the CPU"
+    reason = _gpu_busy_reason() or failure_on("cuda", module, network, dataset, shards)
+    if reason or not (untried and try_rule):
+        return reason
+    return network.checked_once(("rule", type(sim.rule), repr(sim.rule)), lambda: try_rule(sim))
 
 
 def written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> bool:
@@ -139,8 +150,8 @@ def has_usable_gpu() -> bool:
     return torch.cuda.is_available()
 
 
-def _own_code(simulation: Simulation, is_meant: bool) -> str:
-    """Return a reason to avoid the GPU if a custom part may create tensors on the CPU.
+def _untried_parts(simulation: Simulation, is_meant: bool) -> list[str]:
+    """Return the paths of the custom parts that may create tensors on the CPU.
 
     If the script ``is_meant`` for a GPU, so is its training code.
     """
@@ -154,8 +165,7 @@ def _own_code(simulation: Simulation, is_meant: bool) -> str:
             if isinstance(getattr(simulation.local, name), kind)
         ]
     is_safe = lambda where: any(f"{where}.".startswith(f"{field}.") for field in safe)
-    own = (part.where for part in spec.own_parts(simulation) if not is_safe(part.where))
-    return next((f"{where} has code of your own, which may need the CPU" for where in own), "")
+    return [part.where for part in spec.own_parts(simulation) if not is_safe(part.where)]
 
 
 def _gpu_busy_reason() -> str:

@@ -18,7 +18,7 @@ from raysim.models.custom import is_users
 from raysim.network.function import NetworkFunction
 from raysim.runtime.audit.original import require_faithful_copy
 from raysim.runtime.preparation.client_kinds import BuiltKind, built_kinds
-from raysim.runtime.preparation.device import choose_device, device_of
+from raysim.runtime.preparation.device import RuleTrial, choose_device, device_of
 from raysim.runtime.preparation.network_stage import Networks
 from raysim.runtime.preparation.resume_choices import ResumeChoices
 from raysim.simulation import Simulation
@@ -36,14 +36,19 @@ class Computing(NamedTuple):
 
 
 def choose_computing(
-    sim: Simulation, dataset: Dataset, shards: Shards, networks: Networks, resumed: ResumeChoices | None
+    sim: Simulation,
+    dataset: Dataset,
+    shards: Shards,
+    networks: Networks,
+    resumed: ResumeChoices | None,
+    try_rule: RuleTrial | None = None,
 ) -> Computing:
     """Choose how clients train. A resumed run keeps its form and block on the same kind of device."""
     given, module, network = networks
     device = device_of(sim.placement)
     unused = ""
     if device == "auto":
-        device, unused = choose_device(sim, module, network, dataset, shards, resumed, given)
+        device, unused = choose_device(sim, module, network, dataset, shards, resumed, given, try_rule)
     kept = (resumed or ResumeChoices()).for_device(device)
     choose_form = functools.partial(_choose_form, sim, dataset, shards, device, resumed is not None)
     if kinds := built_kinds(sim, dataset, module, network, choose_form, kept.kinds):
