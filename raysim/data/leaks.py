@@ -7,6 +7,7 @@ import numpy as np
 from raysim.core.common.unread import why_unread
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.traits import trait
+from raysim.data.common.made_once import is_large, make_once, name_by_content
 from raysim.data.common.repeated_rows import warn_of_leaked
 from raysim.data.loaders import Loaders
 from raysim.data.pytorch.example_keys import keys_of
@@ -24,4 +25,6 @@ def warn_of_leaks(data: Data, read: Dataset) -> None:
     is_known = data.numbers() or trait(data, "has_standard_labels") or trait(data, "tests_training_data")
     is_lazy = any(isinstance(x, (LazyArray, CorpusArray)) for x in (read.x_train, read.x_test))
     if not (is_known or is_lazy or why_unread(read) or read.optimum is not None):
-        warn_of_leaked(name, [read.x_train, read.y_train], [read.x_test, read.y_test])
+        train = [read.x_train, read.y_train]
+        key = name_by_content("leaks", data) if is_large(train) else None
+        make_once(key, lambda: warn_of_leaked(name, train, [read.x_test, read.y_test]))

@@ -100,6 +100,17 @@ class SharedArrays:
             return region
 
 
+def place_of(array: np.ndarray) -> tuple[Any, ...] | None:
+    """Return where a mapped array lies in its file, which is the same in all processes; None for other arrays."""
+    memory: Any = array
+    while isinstance(memory, np.ndarray):
+        memory = memory.base
+    region = getattr(memory, "region", None)
+    if not isinstance(region, _Region):
+        return None
+    return region, array.ctypes.data - ctypes.addressof(memory), array.dtype, array.shape, array.strides
+
+
 class _Mapping:
     """Mixin for a pickler."""
 
@@ -161,7 +172,8 @@ def _map_bytes(shared: _File, offset: int, size: int) -> np.ndarray:
         address = _LIBC.mmap(None, size, access, mmap.MAP_PRIVATE, file.fileno(), offset)
         if address == -1:  # some file systems cannot map
             return np.fromfile(file, np.uint8, size, offset=offset)
-    memory = (ctypes.c_ubyte * size).from_address(address)
+    memory: Any = (ctypes.c_ubyte * size).from_address(address)
+    memory.region = _Region(shared, offset, size)
     weakref.finalize(memory, _LIBC.munmap, address, size).atexit = False
     return np.frombuffer(memory, np.uint8)
 

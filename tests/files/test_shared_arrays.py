@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import torch
 
-from raysim.files.shared_arrays import SharedArrays
+from raysim.files.shared_arrays import SharedArrays, place_of
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
 X = np.arange(300_000.0).reshape(600, 500)
@@ -50,6 +50,13 @@ def test_a_copy_adds_to_the_same_file(shared):
     second = pickle.loads(pickle.dumps(shared)).dumps(-X)
     assert shared.size >= 2 * X.nbytes
     assert np.array_equal(pickle.loads(first), -pickle.loads(second))
+
+
+def test_only_the_same_numbers_have_the_same_place(shared):
+    first, again, other = (pickle.loads(shared.dumps(array)) for array in (X, X, -X))
+    assert place_of(first) == place_of(again)
+    assert len(set(map(place_of, (first, other, first[1:], first[:-1], first.T)))) == 5
+    assert place_of(first.copy()) is None
 
 
 def test_without_room_the_pickle_holds_the_array(shared):

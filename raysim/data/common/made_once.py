@@ -22,7 +22,7 @@ from raysim.engine.examples.file_array import in_pieces
 from raysim.engine.machine import memory
 from raysim.files import file_paths, kept_inputs
 from raysim.files.locks import lock_file
-from raysim.files.shared_arrays import SharedArrays
+from raysim.files.shared_arrays import SharedArrays, place_of
 
 T = TypeVar("T")
 SMALLEST = 1 << 22  # bytes of data that are worth sharing
@@ -51,18 +51,21 @@ def name_by_content(*values: Any) -> str | None:
         return hashlib.sha256(ascii(_describe(values)).encode()).hexdigest()
 
 
-def _describe(value: Any) -> Any:
+def _describe(value: Any, is_field: bool = False) -> Any:
+    """An array in a part's field counts as the job has sent it, so its place names it without reading it."""
     kind = type(value)
     if value is None or kind in (bool, int, float, str):
         return value
     if kind in (tuple, list, dict):
-        return kind, [_describe(part) for part in (value.items() if kind is dict else value)]
+        return kind, [_describe(part, is_field) for part in (value.items() if kind is dict else value)]
     if isinstance(value, Plugin) and kind.__module__.startswith("raysim.") and not isinstance(value, Called):
-        return kind, _describe(sorted(vars(file_paths.absolute(value)).items()))
+        return kind, _describe(sorted(vars(file_paths.absolute(value)).items()), is_field=True)
     if kind is torch.Tensor:
         return _describe(value.detach().numpy())
+    if kind is np.ndarray and is_field and (place := place_of(value)):
+        return place
     if kind is np.ndarray and value.ndim and value.size and value.dtype.kind in "biuf":
-        pieces = map(np.ascontiguousarray, in_pieces(value, 1 << 14))
+        pieces = map(np.ascontiguousarray, in_pieces(value, 1 << 18))
         return value.dtype, value.shape, [zlib.crc32(piece.data) for piece in pieces]
     raise TypeError(kind)
 
