@@ -13,6 +13,7 @@ import numpy as np
 
 from raysim import spec
 from raysim.core.common.equality import same
+from raysim.data.common.made_once import can_share
 from raysim.engine.machine import allocator, memory
 from raysim.engine.machine.gpu_choice import CORE_FLOPS, training_flops
 from raysim.engine.machine.threads import threads
@@ -119,5 +120,6 @@ def _estimate_cost(ready: Prepared, kind: Kind, reused: int) -> tuple[float, flo
     step_N = batch_N * (flops / CORE_FLOPS) + STEP * (ready.form in ("loop", "own"))
     seconds = ROUND + ready.cohort * float((local.steps_of(sizes_N) * step_N).mean())
     kept = ready.shards.number * (ready.sizes.kept_client + ready.sizes.maybe_kept)
-    further = min((kind.stacked - 1) * kept, memory.STACKED) + reused * ready.sizes.data
+    copies = 0 if can_share([ready.setup.dataset.x_train] * reused) else reused  # besides the one in use
+    further = min((kind.stacked - 1) * kept, memory.STACKED) + copies * ready.sizes.data
     return kind.rounds * kind.stacked * seconds, sum(footprint(ready, 0)) - LIBRARIES + further
