@@ -70,7 +70,8 @@ class SharedArrays:
 
     def dump(self, value: Any, file: Any, pickler: Any = pickle.Pickler) -> None:
         """Write the pickle of ``dumps`` to a file."""
-        writer = type("Pickler", (_Mapping, pickler), {})(file, pickle.HIGHEST_PROTOCOL)
+        mixed: Any = type("Pickler", (_Mapping, pickler), {})
+        writer = mixed(file, pickle.HIGHEST_PROTOCOL)
         writer.reduce_array = self.reduce
         writer.dump(value)
 

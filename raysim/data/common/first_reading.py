@@ -46,14 +46,15 @@ def read_as_first(data: Data, read: Callable[[], Dataset]) -> Dataset:
     if name is None or not (own or file_paths.paths(data)):
         return read()
     first = kept.folder / hashlib.sha256(name.encode()).hexdigest()
-    compare = functools.partial(_read_and_compare, data, read, first, kept, is_own=bool(own))
-    if own:
-        return compare()
-    return make_once(name_by_content("read", data), compare, lambda dataset: can_share(_arrays(dataset)))
+    shared_name = None if own else name_by_content("read", data)
+    compare = functools.partial(
+        _read_and_compare, data, read, first, kept, is_own=bool(own), may_share=bool(shared_name)
+    )
+    return make_once(shared_name, compare, lambda dataset: can_share(_arrays(dataset)))
 
 
 def _read_and_compare(
-    data: Data, read: Callable[[], Dataset], first: Path, kept: KeptInputs, is_own: bool
+    data: Data, read: Callable[[], Dataset], first: Path, kept: KeptInputs, is_own: bool, may_share: bool
 ) -> Dataset:
     copy = first / "copy"
     try:
@@ -64,7 +65,7 @@ def _read_and_compare(
         return pickle.loads(copy.read_bytes())  # the files are gone, or half written
     digest = _digest(dataset, kept)
     if not first.exists():
-        _keep(dataset, digest, first, needs_copy=is_own or not can_share(_arrays(dataset)))
+        _keep(dataset, digest, first, needs_copy=not (may_share and can_share(_arrays(dataset))))
     if not first.exists() or (first / digest).exists():
         return dataset
     with global_generators.restored():

@@ -54,12 +54,11 @@ def name_by_content(*values: Any) -> str | None:
 def _describe(value: Any, is_field: bool = False) -> Any:
     """An array in a part's field counts as the job has sent it, so its place names it without reading it."""
     kind = type(value)
-    if value is None or kind in (bool, int, float, str):
+    is_plain_text = kind is str and ":" not in value  # an import path may lead to the user's code
+    if value is None or kind in (bool, int, float) or is_plain_text:
         return value
     if kind in (tuple, list, dict):
         return kind, [_describe(part, is_field) for part in (value.items() if kind is dict else value)]
-    if isinstance(value, Plugin) and kind.__module__.startswith("raysim.") and not isinstance(value, Called):
-        return kind, _describe(sorted(vars(file_paths.absolute(value)).items()), is_field=True)
     if kind is torch.Tensor:
         return _describe(value.detach().numpy())
     if kind is np.ndarray and is_field and (place := place_of(value)):
@@ -67,6 +66,8 @@ def _describe(value: Any, is_field: bool = False) -> Any:
     if kind is np.ndarray and value.ndim and value.size and value.dtype.kind in "biuf":
         pieces = map(np.ascontiguousarray, in_pieces(value, 1 << 18))
         return value.dtype, value.shape, [zlib.crc32(piece.data) for piece in pieces]
+    if isinstance(value, Plugin) and kind.__module__.startswith("raysim.") and not isinstance(value, Called):
+        return kind, _describe(sorted(vars(file_paths.absolute(value)).items()), is_field=True)
     raise TypeError(kind)
 
 
