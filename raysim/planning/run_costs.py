@@ -134,7 +134,13 @@ class _RunTimer:
 
     def _time_stack(self, run: Simulation, runs: int) -> float:
         begin = self._clock()
-        stack_runs.population.run_group([run] * runs, lambda _: None, may_divide=self._may_divide)
+        try:
+            stack_runs.population.run_group([run] * runs, lambda _: None, may_divide=self._may_divide)
+        except Exception:
+            if runs > 1 or not self._may_divide:
+                raise
+            self._may_divide = False  # a job, too, repeats a failed stack of one as a single run
+            return self._time_stack(run, runs)
         return self._clock() - begin
 
     def _time_run_in_folder(self) -> float:
