@@ -32,8 +32,6 @@ WIDE = 1 << 12
 """Weights from which the copies of a layer take longer than the further calls."""
 MEMORY = 1 << 27
 """Bytes of the copied examples and their products, at most."""
-INPUTS = 64
-"""Sparse inputs whose sums a thread takes at a time."""
 STEP, ROW = 5, 36
 """Time of a step of the layer's copy, and of its start and sum, in multiplications for each weight (measured)."""
 COPY, PRODUCT = 24, 1.25
@@ -153,7 +151,7 @@ class FactoredLayer:
         """Return the weights as ``train_clients`` takes them, and what it adds to their product with the inputs."""
         block = self.examples
         H, I = w_HI.shape
-        is_sparse = len(block.listed.begin_CI) > 0
+        is_sparse = len(block.listed.begin_GM) > 0
         width = self._padded if is_sparse else LANES
         padded = np.pad(w_HI, ((0, -H % width), (0, 0))) if H % width else w_HI
         panels = block.reuse("weights", (len(padded) // width, I, width))
@@ -168,7 +166,7 @@ class FactoredLayer:
         """Total <- e w + Σ_j d_j x_jᵀ, where d_H is the sum of the d_j."""
         block = self.examples
         H, I = w_HI.shape
-        if not len(block.listed.begin_CI):
+        if not len(block.listed.begin_GM):
             pieces = max(1, min(threads.for_clients(), I // SPARSE))
             matrices = block.seen.x_MI, d_MH, w_HI.reshape(-1), e, total_HI
             columns = I // SPARSE // pieces * SPARSE
@@ -176,9 +174,7 @@ class FactoredLayer:
             return
         total_IH = block.reuse("weights", (I, self._padded))
         total_IH[:, :H] = block.usual * d_H
-        lists = block.listed, block.seen.first_C, d_MH
-        inputs = INPUTS if threads.for_clients() > 1 else I
-        threads.share_items((0, -(-I // inputs)), add_changes, *lists, total_IH, inputs)
+        threads.share_items((0, len(block.listed.begin_GM)), add_changes, block.listed, d_MH, total_IH)
         total_HI[:] = total_IH[:, :H].T
         if e:
             total_HI += e * w_HI

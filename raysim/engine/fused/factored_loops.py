@@ -111,13 +111,13 @@ def multiply_panels(n, I, H, x, panels, z, lz):
 
 
 @inner
-def outputs_at_start(x_nI, listed, c, panels, offset_H, z_nH):
-    """Write the first layer's outputs before client c's training, for all its slots; see ``train_clients``."""
+def outputs_at_start(x_nI, listed, first, panels, offset_H, z_nH):
+    """Write the first layer's outputs before training, for the slots from ``first`` on; see ``train_clients``."""
     (n, I), H = x_nI.shape, len(offset_H)
     for slot in range(n):
         copy(offset_H, z_nH[slot, :H])
-    if len(listed.begin_CI):
-        add_outputs(listed, c, panels, z_nH)
+    if len(listed.begin_GM):
+        add_outputs(listed, first, panels, z_nH[:n])
     else:
         multiply_panels(n, I, H, address(x_nI), address(panels), address(z_nH), z_nH.shape[1])
 
@@ -213,7 +213,7 @@ def train_clients(network, dx, seen, listed, batches, start, formula, term, resu
             return
         first, width = seen.first_C[c], seen.first_C[c + 1] - seen.first_C[c]
         gram, factor_KG = seen.gram[seen.gram_C[c] :], factor_CKG[c % len(factor_CKG)]
-        outputs_at_start(seen.x_MI[first : first + width], listed, c, panels, offset_H, z_nH)
+        outputs_at_start(seen.x_MI[first : first + width], listed, first, panels, offset_H, z_nH)
         w = small_CS[c, 1 + H :]
         copy(start_R, w)
         clear(u[: (1 + width) * H])

@@ -13,7 +13,7 @@ import numpy as np
 import torch
 
 from raysim.engine.fused.factored_loops import list_examples
-from raysim.engine.fused.sparse_inputs import Listed, list_others
+from raysim.engine.fused.sparse_inputs import GROUP, Listed, list_others
 from raysim.engine.machine import threads
 
 DENSE, LISTED, LISTING = 1.7, 4.3, 37
@@ -162,15 +162,24 @@ class BlockExamples:
         share = others_C.sum() / seen.x_MI.size
         is_sparse = LISTED * share + LISTING / (trials * self._padded) < DENSE
         room_C = others_C if is_sparse else others_C[:0]
-        C = len(room_C)
+        M, I = seen.x_MI.shape
+        groups = math.ceil(I / GROUP) if is_sparse else 0
         listed = Listed(
             row_L=self.reuse("rows", (room_C.sum(),), torch.int32),
             value_L=self.reuse("values", (room_C.sum(),)),
-            begin_CI=self.reuse("begins", (C, seen.x_MI.shape[1] + 1), torch.int64),
+            begin_GM=self.reuse("begins", (groups, M), torch.int64),
+            end_GM=self.reuse("ends", (groups, M), torch.int64),
         )
         if is_sparse:
-            listed.begin_CI[:, 0] = room_C.cumsum() - room_C
+            begin_C = room_C.cumsum() - room_C
             threads.share_items(
-                (0, C), list_others, seen.x_MI, self.usual, seen.first_C, self._padded, listed
+                (0, len(room_C)),
+                list_others,
+                seen.x_MI,
+                self.usual,
+                seen.first_C,
+                begin_C,
+                self._padded,
+                listed,
             )
         return listed

@@ -13,102 +13,113 @@ import numpy as np
 from numba import int64
 
 from raysim.engine.fused import tiles
-from raysim.engine.fused.arrays import address, claim, clear, integers_at
+from raysim.engine.fused.arrays import address, claim, integers_at, numbers_at
 from raysim.engine.fused.compile import entry_point, inner, separate
 from raysim.engine.fused.tiles import LANES, LISTED
 
 mark_others: Any = tiles.mark_others
+count_bits: Any = tiles.count_bits
+prefetch: Any = tiles.prefetch
 lowest_bit: Any = tiles.lowest_bit
 listed_rows: Any = tiles.listed_rows  # Numba supplies their first argument
 SPREAD, COLLECT = 1, 0
+GROUP = 128
+"""Inputs whose weights stay in the first-level cache while a client's examples use them. This changes no sum."""
 
 
 class Listed(NamedTuple):
-    """The numbers s that are not zero: client after client, and input after input. All arrays may be empty.
+    """The numbers s that are not zero: by client, then by group of inputs, then by slot. All arrays may be empty.
 
     Args:
-        row_L: the client's slot, times the numbers in a padded row.
+        row_L: the input, times the numbers in a padded row.
         value_L: the numbers.
-        begin_CI: where those of each input begin, and where the last end, [C, I + 1].
+        begin_GM: where those of each group and slot begin.
+        end_GM: where they end.
     """
 
     row_L: np.ndarray
     value_L: np.ndarray
-    begin_CI: np.ndarray
+    begin_GM: np.ndarray
+    end_GM: np.ndarray
 
 
 @inner
 def count_others(x, usual):
     """Return how many numbers differ from the usual one."""
     count = 0
-    for i in range(len(x)):
-        count += x[i] != usual
+    for first in range(0, len(x), 64):
+        count += count_bits(mark_others(address(x) + 4 * first, len(x) - first, usual))
     return count
 
 
 @entry_point
-def list_others(x_MI, usual, first_C, padded, listed, part):
+def list_others(x_MI, usual, first_C, begin_C, padded, listed, part):
     """Fill the lists of some clients, given where each begins. See ``training.train`` for ``part``."""
     I = x_MI.shape[1]
-    next_I = np.empty(I, np.uint32)  # unsigned, so that Numba need not look for positions below zero
+    row_L, value_L, begin_GM, end_GM = listed
     while True:
         c = claim(address(part))
         if c >= part[1]:
             return
-        x_nI, begin_I = x_MI[first_C[c] : first_C[c + 1]], listed.begin_CI[c]
-        clear(next_I)
-        for slot in range(len(x_nI)):
-            for i in range(I):
-                next_I[i] += x_nI[slot, i] != usual
-        for i in range(I):
-            begin_I[i + 1] = begin_I[i] + next_I[i]
-            next_I[i] = begin_I[i]
-        for first in range(0, I, 64):  # the lists of so many inputs stay in the first-level cache
-            for slot in range(len(x_nI)):
-                bits = mark_others(address(x_nI) + 4 * (slot * I + first), I - first, usual)
-                while bits:
-                    j = np.uint64(first) + lowest_bit(bits)
-                    bits &= bits - np.uint64(1)
-                    place = next_I[j]
-                    listed.row_L[place] = slot * padded
-                    listed.value_L[place] = x_nI[slot, j] - usual
-                    next_I[j] = place + 1
+        place = np.uint64(begin_C[c])  # unsigned, so that Numba need not look for positions below zero
+        for group in range(len(begin_GM)):
+            end = min(I, (group + 1) * GROUP)
+            for m in range(first_C[c], first_C[c + 1]):
+                begin_GM[group, m] = place
+                x_I = numbers_at(address(x_MI) + 4 * m * I, I)
+                for i in range(end, min(I, end + GROUP), LANES):
+                    prefetch(address(x_I) + 4 * i)
+                for first in range(group * GROUP, end, 64):
+                    bits = mark_others(address(x_I) + 4 * first, end - first, usual)
+                    while bits:
+                        j = np.uint64(first) + lowest_bit(bits)
+                        bits &= bits - np.uint64(1)
+                        row_L[place] = j * np.uint64(padded)
+                        value_L[place] = x_I[j] - usual
+                        place += np.uint64(1)
+                end_GM[group, m] = place
 
 
-@separate(*[int64] * 8)
-def by_input(spreads, inputs, begins, rows, values, of_inputs, of_slots, padded):
-    """For so many inputs: add each one's row to those of its slots, or theirs to its, times the listed values."""
-    begin_I = integers_at(begins, inputs + 1)
+@separate(*[int64] * 9)
+def by_slot(spreads, slots, begins, ends, rows, values, of_slots, of_inputs, padded):
+    """For so many slots: add each one's row to those of its inputs, or theirs to its, times the listed values."""
+    begin_n = integers_at(begins, slots)
+    end_n = integers_at(ends, slots)
     for h in range(0, padded, LISTED * LANES):
         vectors = min(LISTED, (padded - h) // LANES)
-        for i in range(inputs):
-            first, own = begin_I[i], of_inputs + 4 * (i * padded + h)
-            if begin_I[i + 1] > first:
-                number = begin_I[i + 1] - first
+        for slot in range(slots):
+            first = begin_n[slot]
+            number = end_n[slot] - first
+            own = of_slots + 4 * (slot * padded + h)
+            if number:
                 listed_rows(
-                    spreads, vectors, number, rows + 4 * first, values + 4 * first, own, of_slots + 4 * h
+                    spreads, vectors, number, rows + 4 * first, values + 4 * first, own, of_inputs + 4 * h
                 )
 
 
 @inner
-def add_outputs(listed, c, w_IH, z_nH):
-    """Add s w to the row of z of each of client c's slots."""
-    begin_I, rows, values = listed.begin_CI[c], address(listed.row_L), address(listed.value_L)
-    by_input(
-        SPREAD, len(begin_I) - 1, address(begin_I), rows, values, address(w_IH), address(z_nH), z_nH.shape[1]
-    )
+def multiply_group(spreads, listed, group, first, of_slots_nH, of_inputs):
+    """Call ``by_slot`` for a group of inputs, and for the slots from ``first`` on."""
+    slots, padded = of_slots_nH.shape
+    begins = address(listed.begin_GM[group]) + 8 * first
+    ends = address(listed.end_GM[group]) + 8 * first
+    rows = address(listed.row_L)
+    values = address(listed.value_L)
+    by_slot(spreads, slots, begins, ends, rows, values, address(of_slots_nH), of_inputs, padded)
+
+
+@inner
+def add_outputs(listed, first, w_IH, z_nH):
+    """Add s w to z, which has a row for each slot from ``first`` on."""
+    for group in range(len(listed.begin_GM)):
+        multiply_group(COLLECT, listed, group, first, z_nH, address(w_IH))
 
 
 @entry_point
-def add_changes(listed, first_C, d_MH, total_IH, inputs, part):
-    """Add Σ_j s_j d_j^T to the total, for some ranges of so many inputs. The ranges do not change any sum."""
-    (I, padded), rows, values = total_IH.shape, address(listed.row_L), address(listed.value_L)
+def add_changes(listed, d_MH, total_IH, part):
+    """Add Σ_j s_j d_j^T to the total, for some groups of inputs."""
     while True:
-        piece = claim(address(part))
-        if piece >= part[1]:
+        group = claim(address(part))
+        if group >= part[1]:
             return
-        first = piece * inputs
-        number, total = min(inputs, I - first), address(total_IH[first])
-        for c in range(len(listed.begin_CI)):
-            begins, d = address(listed.begin_CI[c]) + 8 * first, address(d_MH) + 4 * first_C[c] * padded
-            by_input(COLLECT, number, begins, rows, values, total, d, padded)
+        multiply_group(SPREAD, listed, group, 0, d_MH, address(total_IH))

@@ -272,6 +272,12 @@ def lowest_bit(context: Any, bits: Any) -> Any:
 
 
 @intrinsic
+def count_bits(context: Any, bits: Any) -> Any:
+    """Return the number of bits that are set."""
+    return types.int64(types.uint64), lambda context, b, signature, given: b.ctpop(given[0])
+
+
+@intrinsic
 def largest(context: Any, columns: Any, places: Any, number: Any, z: Any, lz: Any, h: Any, at: Any) -> Any:
     """H <- the largest of these rows of z in every column, 8 at a time, and at <- its place as a 32-bit integer."""
 
@@ -298,17 +304,16 @@ def largest(context: Any, columns: Any, places: Any, number: Any, z: Any, lz: An
 
 
 @intrinsic
-def prefetch(context: Any, rows: Any, row: Any, column: Any) -> Any:
-    """Start to load a number into the second-level cache; ``rows`` is the address of the rows' addresses."""
+def prefetch(context: Any, address: Any) -> Any:
+    """Start to load the number at an address into the second-level cache."""
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
-        rows, row, column = arguments
-        pointer = b.inttoptr(_behind(b, _integer(b, rows, row), (column, 1)), FLOAT.as_pointer())
+        pointer = b.inttoptr(arguments[0], FLOAT.as_pointer())
         for_reading, locality, data = LANE(0), LANE(2), LANE(1)
         _call(b, "llvm.prefetch.p0", ir.VoidType(), pointer, for_reading, locality, data)
         return context.get_dummy_value()
 
-    return types.void(*[types.int64] * 3), emit
+    return types.void(types.int64), emit
 
 
 def _products(
@@ -406,10 +411,11 @@ def _dots(b: Builder, M: int, N: int, length: Value, x: Any, w: Any, z: Any) -> 
         add(at)
     with b.if_then(b.icmp_signed("<", whole, length)):
         add(whole, _first(b, b.sub(length, whole)))
+    totals = _totals(b, [total.value for row in sums for total in row])
     for m in range(M):
-        for n in range(N):
-            place = b.inttoptr(_behind(b, z[0], (z[1], m), (INT(1), n)), FLOAT.as_pointer())
-            b.store(b.fadd(b.load(place, typ=FLOAT), _total(b, sums[m][n].value)), place)
+        place = _behind(b, z[0], (z[1], m))
+        row = _pick(b, totals, totals, list(range(m * N, (m + 1) * N)))
+        _store(b, b.fadd(_load(b, place, kind=row.type), row), place)
 
 
 def _mixtures(
@@ -508,11 +514,19 @@ def _first(b: Builder, number: Value) -> Value:
     return b.icmp_signed("<", lanes, splat(b, number))
 
 
-def _total(b: Builder, x: Value) -> Value:
-    """The sum of all lanes, by adding the upper half to the lower until one lane is left."""
-    size = LANES
-    while size > 1:
-        size //= 2
-        low, high = (ir.Constant(ir.VectorType(LANE, size), list(range(a, a + size))) for a in (0, size))
-        x = b.fadd(b.shuffle_vector(x, x, low), b.shuffle_vector(x, x, high))
-    return b.extract_element(x, LANE(0))
+def _totals(b: Builder, vectors: list[Value]) -> Value:
+    """The sums of at most 16 vectors, one in each lane. A sum adds its upper half to the lower until one lane is left.
+
+    The halves of two vectors share an addition, which takes a third of the instructions.
+    """
+    for half in (8, 4, 2, 1):
+        low = [lane for lane in range(2 * LANES) if not lane & half]
+        high = [lane + half for lane in low]
+        pairs = itertools.zip_longest(vectors[::2], vectors[1::2], fillvalue=ZEROS)
+        vectors = [b.fadd(_pick(b, x, y, low), _pick(b, x, y, high)) for x, y in pairs]
+    return vectors[0]
+
+
+def _pick(b: Builder, x: Value, y: Value, lanes: list[int]) -> Value:
+    """Some lanes of two vectors, numbered through both."""
+    return b.shuffle_vector(x, y, ir.Constant(ir.VectorType(LANE, len(lanes)), lanes))

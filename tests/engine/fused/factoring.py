@@ -11,7 +11,7 @@ def watch_factoring(patch):
 
     def counting(self, *arguments):
         if len(self.examples.steps.steps_C) > 2:
-            calls["sparse" if len(self.examples.listed.begin_CI) else "dense"] += 1
+            calls["sparse" if len(self.examples.listed.begin_GM) else "dense"] += 1
         return summed(self, *arguments)
 
     patch.setattr(FactoredLayer, "sum_updates", counting)

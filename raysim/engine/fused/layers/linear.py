@@ -11,7 +11,7 @@ import numpy as np
 from numba import float32, int64
 
 from raysim.engine.fused import tiles
-from raysim.engine.fused.arrays import numbers_at
+from raysim.engine.fused.arrays import integers_at, numbers_at
 from raysim.engine.fused.builder import Builder, Memory
 from raysim.engine.fused.compile import inner, separate
 from raysim.engine.fused.layers.moving import arrange
@@ -54,8 +54,9 @@ def multiply(B, I, O, x, lx, w, z, lz):
 def load_ahead(coming, number, turn, turns, column, columns):
     """Start to load some columns of every ``turns``-th row into the cache; arguments as for ``mix``."""
     while turn < number:
+        row = integers_at(coming + 8 * turn, 1)[0]
         for i in range(column, column + columns, LANES):
-            prefetch(coming, turn, i)
+            prefetch(row + 4 * i)
         turn += turns
 
 
