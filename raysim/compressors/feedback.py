@@ -13,6 +13,7 @@ from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor, contraction, for_sums
 from raysim.core.machine import vectors
 from raysim.core.plugin import Probability
+from raysim.engine.rows.elementwise import Operation, combine_into
 
 
 @dataclass(frozen=True)
@@ -80,4 +81,6 @@ class Feedback(Compressor):
     def _add_to_memory(self, rows_CP: Tensor, sender: Sender) -> Tensor:
         """Add the rows to the memory, and return it."""
         memory_CP = sender.memory("memory", vectors.zeros(rows_CP[0]))
-        return (memory_CP if self.decay == 1 else memory_CP.mul_(self.decay)).add_(rows_CP)
+        decay: list[Operation] = [] if self.decay == 1 else [("*", self.decay)]
+        combine_into(memory_CP, memory_CP, *decay, ("+", rows_CP))
+        return memory_CP

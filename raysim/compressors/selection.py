@@ -10,6 +10,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim.engine.machine import threads
+from raysim.engine.rows.elementwise import row_addresses, suits_loops
+
 PIECE = {"cpu": 1 << 18, "cuda": 1 << 26}
 """Numbers to rank at once: they fit into a CPU's cache, and need few launches on a GPU."""
 
@@ -27,6 +30,8 @@ def chosen(source: Tensor, rank: Callable[[Tensor], Tensor], width: int, k: int)
         width: length of a row.
         k: number of positions to select, at most the width.
     """
+    if rank is magnitude and STRIDE * k <= width and suits_loops(source):
+        return _by_loops(source, k)
     rows = max(1, PIECE.get(source.device.type, PIECE["cuda"]) // width)
     parts = [largest(rank(piece), k) for piece in source.split(rows)]
     return parts[0] if len(parts) == 1 else torch.cat(parts)
@@ -40,6 +45,16 @@ def magnitude(rows_CP: Tensor) -> Tensor:
 def largest(rank_CP: Tensor, k: int) -> Tensor:
     """Do the same as ``chosen`` for given ranks."""
     return _by_partition(rank_CP.numpy(), k) if rank_CP.device.type == "cpu" else by_topk(rank_CP, k)
+
+
+def _by_loops(rows_CP: Tensor, k: int) -> Tensor:
+    """Select a small share by magnitude, on all threads and without a copy."""
+    from raysim.engine.fused.row_loops import select_largest
+
+    C, P = rows_CP.shape
+    at_Ck = np.empty((C, k), np.int64)
+    threads.share_items((0, C), select_largest, row_addresses(rows_CP), P, at_Ck)
+    return torch.from_numpy(at_Ck)
 
 
 def _by_partition(rank_CP: np.ndarray, k: int) -> Tensor:

@@ -15,6 +15,7 @@ from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
 from raysim.compressors.layers import layer_widths
 from raysim.compressors.selection import chosen, magnitude
+from raysim.engine.rows.elementwise import set_to_zero
 
 
 @dataclass(frozen=True)
@@ -89,7 +90,7 @@ class TopK(Compressor):
     def split(self, rows_CP: Tensor, spare_CP: Tensor, sender: Sender) -> tuple[Tensor, float]:
         """Move the largest numbers to the other memory and set them to zero, which needs no subtraction."""
         widths = layer_widths(sender.shapes, self.per_layer)
-        spare_CP.zero_()
+        set_to_zero(spare_CP)
         for layer_CP, sent_CP in zip(rows_CP.split(widths, 1), spare_CP.split(widths, 1), strict=True):
             at_Ck = self._largest(layer_CP)
             sent_CP.scatter_(1, at_Ck, layer_CP.gather(1, at_Ck))

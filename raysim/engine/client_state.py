@@ -9,6 +9,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim.core.machine import vectors
+from raysim.engine.rows.elementwise import ScatteredRows, combine_into, suits_loops
 from raysim.engine.rows.row_store import RowStore
 
 
@@ -49,6 +51,17 @@ class ClientState:
                 self._before[name] = self._out[name][0].clone()
         return self._out[name][0]
 
+    def _locate(self, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
+        needs_copy = self._borrow or self._before is not None or self._store.device.type != "cpu"
+        if needs_copy or name in self._out or not suits_loops(fill_P):
+            return self.rows(name, fill_P)
+        return self._store.locate(self._ids_C, name, fill_P)
+
+    def _add(self, name: str, change_CP: Tensor) -> None:
+        rows_CP = self.rows(name) if name in self._out else self._locate(name, vectors.zeros(change_CP[0]))
+        self._committing |= isinstance(rows_CP, ScatteredRows)
+        combine_into(rows_CP, rows_CP, ("+", change_CP))
+
     @contextlib.contextmanager
     def _undo_changes(self, skips_C: Tensor) -> Iterator[None]:
         self._before = before = {name: rows.clone() for name, (rows, _) in self._out.items()}
@@ -88,6 +101,16 @@ class ClientState:
         for name, (rows, slots) in self._out.items():
             if slots is not None:
                 self._store.write(name, rows, slots)
+
+
+def read_kept(state: ClientState, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
+    """Return the rows of ``ClientState.rows`` as an operand of ``elementwise.combine``, without a copy if possible."""
+    return state._locate(name, fill_P)
+
+
+def add_to_kept(state: ClientState, name: str, change_CP: Tensor) -> None:
+    """Add to kept rows that start as zeros, without a copy if possible."""
+    state._add(name, change_CP)
 
 
 def undo_changes(state: ClientState, skips_C: Tensor) -> contextlib.AbstractContextManager[None]:

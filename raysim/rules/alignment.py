@@ -23,6 +23,7 @@ from raysim.core.optimizer_calls import (
 from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.engine.rows.elementwise import combine_into
 from raysim.engine.formulas import is_plain
 from raysim.experiment import Experiment
 from raysim.rules.averaging import Weighted, Weighting
@@ -224,7 +225,9 @@ def full_gradient(cohort: Cohort, x_P: Tensor, *, weight_C: Tensor | None = None
 def displaced_points(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float | Literal["neutral"]) -> Tensor:
     """The points x + β (∇f_i(x) - ∇f(x)), [C, P]. Asking again for the gradient saves a row for each client."""
     strength = _neutral(cohort).to(x_P) if beta == "neutral" else beta
-    return cohort.gradient(x_P, again=True).sub_(mean_P).mul_(strength).add_(x_P)
+    rows_CP = cohort.gradient(x_P, again=True)
+    combine_into(rows_CP, rows_CP, ("-", mean_P), ("*", strength), ("+", x_P))
+    return rows_CP
 
 
 def aligned_gradient(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float) -> Tensor:

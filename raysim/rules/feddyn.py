@@ -11,7 +11,9 @@ from torch import Tensor
 from raysim.channel.clients import Clients
 from raysim.core.plugin import Positive
 from raysim.core.server import Server
+from raysim.engine.client_state import add_to_kept, read_kept
 from raysim.engine.cohort import Cohort
+from raysim.engine.rows.elementwise import ScatteredRows, combine
 from raysim.engine.terms import Term
 from raysim.rule import Rule
 
@@ -67,7 +69,7 @@ class FedDyn(Rule):
         if self.weighting == "examples":
             size_C1 = torch.from_numpy(cohort.relative_size_C).to(z_P).unsqueeze(1)
             alpha = self.alpha / size_C1
-        return Term(alpha, (duals(cohort, z_P) - z_P).mul_(alpha), ((alpha, z_P),))
+        return Term(alpha, combine(duals(cohort, z_P), ("-", z_P), ("*", alpha)), ((alpha, z_P),))
 
 
 def cloud(server: Server) -> Tensor:
@@ -75,15 +77,15 @@ def cloud(server: Server) -> Tensor:
     return server.state.get("cloud", server.x_P)
 
 
-def duals(cohort: Cohort, z_P: Tensor) -> Tensor:
+def duals(cohort: Cohort, z_P: Tensor) -> Tensor | ScatteredRows:
     """Each client's h_i, [C, P]."""
-    return cohort.state.rows("dual", torch.zeros_like(z_P))
+    return read_kept(cohort.state, "dual", torch.zeros_like(z_P))
 
 
 def dynamic_update(cohort: Cohort, z_P: Tensor, rule: FedDyn) -> Tensor:
     """The clients' updates, [C, P], which are also added to their h_i."""
     change_CP = cohort.update(z_P, term=rule.term(cohort, z_P))
-    dual_CP = duals(cohort, z_P)
+    state = cohort.state  # a callback that held the cohort would form a cycle
     # add the update as the server receives it, so that both sides agree
-    cohort.on_delivery(lambda parts: dual_CP.add_(parts[0]))
+    cohort.on_delivery(lambda parts: add_to_kept(state, "dual", parts[0]))
     return change_CP

@@ -12,8 +12,10 @@ from raysim.channel.clients import Clients
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Rate, at_round
 from raysim.core.server import Server
+from raysim.engine.client_state import add_to_kept, read_kept
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import keeps_state, needs_loss
+from raysim.engine.rows.elementwise import combine
 from raysim.engine.terms import correction
 from raysim.rule import Rule
 from raysim.rules.alignment import full_gradient
@@ -131,16 +133,17 @@ def freshly_corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor) -> Tensor
 
 def corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor, option: str) -> tuple[Tensor, Tensor]:
     """Return each client's local update and the change of its c_i, both [C, P]."""
-    own_CP = client_controls(cohort, c_P)
-    delta_CP = cohort.update(x_P, term=correction(c_P - own_CP))
+    state = cohort.state
+    own_CP = read_kept(state, "control", torch.zeros_like(c_P))
+    delta_CP = cohort.update(x_P, term=correction(combine(c_P, ("-", own_CP))))
     if option == "I":
-        renewed_CP = cohort.gradient(x_P) - own_CP
+        renewed_CP = combine(cohort.gradient(x_P), ("-", own_CP))
     else:  # c_i⁺ - c_i = -c - (y - x) / (K η)
         steps_C1 = torch.from_numpy(cohort.steps_C).to(delta_CP).unsqueeze(1)
         divisor_C1 = -cohort.lr * steps_C1
-        renewed_CP = (delta_CP / divisor_C1).sub_(c_P)
+        renewed_CP = combine(delta_CP, ("/", divisor_C1), ("-", c_P))
         if not (delta_CP.is_cpu and divisor_C1.all()):  # a learning rate of 0 shows no gradient
             renewed_CP.masked_fill_(divisor_C1 == 0, 0)
     # add the change as the server receives it, so that c stays the mean of the c_i
-    cohort.on_delivery(lambda parts: own_CP.add_(parts[1]))
+    cohort.on_delivery(lambda parts: add_to_kept(state, "control", parts[1]))
     return delta_CP, renewed_CP

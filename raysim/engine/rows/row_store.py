@@ -23,6 +23,7 @@ from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
 from raysim.engine.machine import gpu_memory, memory
 from raysim.engine.machine.alignment import padded
+from raysim.engine.rows.elementwise import ScatteredRows, combine, combine_into, suits_loops
 
 Kept = dict[str, tuple[np.ndarray, np.ndarray]]
 """Rows of some clients for another host or a file, by name: which clients have such a row (bool), and the rows."""
@@ -58,6 +59,19 @@ class RowStore:
 
         Clients without the row start with ``fill``: one row [P] for all of them, or rows [C, P].
         """
+        slots = self._create_missing(ids_C, name, fill)
+        if self.device.type == "cpu" or not (np.diff(slots) == 1).all():
+            return self._at(name, slots)
+        some = slice(int(slots[0]), int(slots[0]) + len(slots))
+        return self.tensors[name][some].to(self.device, copy=True)[:, : self.widths[name]], some
+
+    def locate(self, ids_C: np.ndarray, name: str, fill: Tensor) -> ScatteredRows:
+        """As ``checkout``, but return the rows where they are."""
+        slots = self._create_missing(ids_C, name, fill)
+        return ScatteredRows(self.tensors[name][:, : self.widths[name]], slots)
+
+    def _create_missing(self, ids_C: np.ndarray, name: str, fill: Tensor) -> np.ndarray:
+        """Give each client a row ``name`` unless it has one, and return their slots."""
         self.admit(self.expected)  # all clients of a round at once, so that blocks become views
         self.admit(ids_C)
         if name not in self.tensors:
@@ -66,10 +80,7 @@ class RowStore:
         held_C = self._held[name][slots]
         if not held_C.all():
             self._begin(name, slots, ~held_C, fill)
-        if self.device.type == "cpu" or not (np.diff(slots) == 1).all():
-            return self._at(name, slots)
-        some = slice(int(slots[0]), int(slots[0]) + len(slots))
-        return self.tensors[name][some].to(self.device, copy=True)[:, : self.widths[name]], some
+        return slots
 
     def look(self, ids_C: np.ndarray, name: str) -> Tensor:
         """Rows ``name`` of clients that all have them, to read only."""
@@ -80,7 +91,9 @@ class RowStore:
         if (np.diff(slots) == 1).all():
             return self.tensors[name][slots[0] : slots[0] + len(slots), :width].to(self.device), None
         index = torch.from_numpy(slots).to(self.home)
-        return self.tensors[name].index_select(0, index).to(self.device)[:, :width], index
+        store = self.tensors[name]
+        rows_CP = combine(ScatteredRows(store, slots)) if suits_loops(store) else store.index_select(0, index)
+        return rows_CP.to(self.device)[:, :width], index
 
     def borrow(self, ids_C: np.ndarray, name: str, fill: Tensor) -> Tensor:
         """A copy of rows ``name`` of the clients, with ``fill`` for clients without the row."""
@@ -101,6 +114,8 @@ class RowStore:
         store, width = self.tensors[name], rows_CP.shape[1]
         if isinstance(slots, slice):
             store[slots, :width].copy_(rows_CP)
+        elif suits_loops(rows_CP) and suits_loops(store):
+            combine_into(ScatteredRows(store[:, :width], slots.cpu().numpy()), rows_CP)
         elif rows_CP.is_cpu and store.is_cpu and width >= LONG:
             for slot, row_P in zip(slots.tolist(), rows_CP, strict=True):
                 store[slot, :width].copy_(row_P)
