@@ -23,8 +23,8 @@ from raysim.core.optimizer_calls import (
 from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.rows.elementwise import combine_into
 from raysim.engine.formulas import is_plain
+from raysim.engine.rows.elementwise import combine_into
 from raysim.experiment import Experiment
 from raysim.rules.averaging import Weighted, Weighting
 
