@@ -16,12 +16,13 @@ import math
 import mmap
 import os
 import pickle
+import pkgutil
 import secrets
 import socket
 import threading
 import traceback
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import MISSING, dataclass, replace
 from multiprocessing import AuthenticationError
 from multiprocessing.connection import Client, Listener
 from typing import Any
@@ -449,6 +450,8 @@ class Pickler(ray.cloudpickle.CloudPickler):
                 if key not in self.storages:
                     self.storages[key] = obj.as_strided((storage.nbytes() // obj.itemsize,), (1,), 0)
                 return _slice, (self.storages[key], tuple(obj.shape), obj.stride(), obj.storage_offset())
+        if obj is MISSING:  # in the fields of a script's dataclass, where a copy would count as a default
+            return pkgutil.resolve_name, ("dataclasses:MISSING",)
         if parametrized.is_layer(obj):
             return parametrized.reduce_layer(obj)
         return super().reducer_override(obj)
