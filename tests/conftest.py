@@ -93,6 +93,13 @@ def no_figures():
         yield draw
 
 
+@pytest.fixture(scope="session", autouse=True)
+def no_workers_by_the_clock():
+    """On a slow machine, a job would otherwise move to processes that lack the test's patches."""
+    with mock.patch("raysim.runtime.jobs.local_runner.monotonic", return_value=0.0):
+        yield
+
+
 @pytest.fixture
 def figures(no_figures):
     """Runs of this test write their figures."""

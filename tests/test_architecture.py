@@ -121,6 +121,7 @@ def test_private_names_stay_in_their_file():
             "_non_persistent_buffers_set",
         }
         own.add("_untyped_storage")  # torch pickles typed storages, whose public methods warn
+        own.add("_exit")  # of os, which is public
         own.add("_run_exitfuncs")  # atexit has no public way to run its handlers
         own.add("_getvalue")  # Numba's documented way to return a structure from an intrinsic
         own |= {"_load_from_state_dict", "_load_state_dict_pre_hooks"}  # show which layers load any shape
@@ -151,6 +152,7 @@ TESTED_BY_CLASS = {
     "raysim/study/validation.py": "GaussianMechanism",
     # A shortcut or a theorem assumes this exact part, and would be wrong for an edited copy.
     "raysim/bench/*": "Adam SGD",
+    "raysim/runtime/jobs/hardware.py": "Arrays",
     "raysim/runtime/rounds/rounds.py": "Uniform",
     "raysim/selection/fitting.py": "Uniform",
     "raysim/study/pilot_runs.py": "GaussianMechanism Uniform",

@@ -120,6 +120,8 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
     definition = sweep.definition
     watch = sweep.watch
     runs = [sweep.plan_run(*key) for key in keys]
+    if definition.base.loggers:  # they stay in this process, and get the runs from ``keep``
+        runs = [PlannedRun(key, sim.replaced(loggers=()), identity) for key, sim, identity in runs]
 
     def keep(outcomes: dict[Key, Outcome], seconds: float) -> None:
         watch.gone(str(keys))

@@ -18,7 +18,8 @@ from raysim.planning.unlimited import without_budgets
 from raysim.report.units import count_text, duration
 from raysim.report.written_table import WrittenTable
 from raysim.runtime.jobs.hardware import ManyRuns, count_shares
-from raysim.runtime.jobs.local_room import find_kinds
+from raysim.runtime.jobs.local_room import WORTH, find_kinds
+from raysim.runtime.jobs.local_runner import WARM_UP
 from raysim.runtime.processes import Hardware
 from raysim.spec.sweep_overrides import read_tree
 from raysim.study import Study
@@ -175,10 +176,16 @@ def predict_job(
         if hardware.share and not (job.share or per_node):
             hardware = _fit_into_gpus(hardware, cluster, gpu_bytes)
     start_s = max(cost.new_seed_s for cost in costs)
+    pairs = list(zip(parts, costs, strict=True))
+    stages = {stage: cost for part, cost in pairs for stage in part.stages}
+    if hardware.is_local and not hardware.most:  # the job moves to workers once its runs prove slow
+        seconds = replay_stages(stages, hardware, start_s).seconds
+        if seconds > WARM_UP + WORTH and (most := job.room.processes):
+            hardware = replace(hardware, most=most)
+            start_s += WARM_UP * (1 - 1 / most)
     if hardware.most:
         start_s += LOCAL_START_S if hardware.is_local else measuring.CallCosts.start_s
-    pairs = list(zip(parts, costs, strict=True))
-    usual = replay_stages({stage: cost for part, cost in pairs for stage in part.stages}, hardware, start_s)
+    usual = replay_stages(stages, hardware, start_s)
     noisy = replay_stages(
         {stage: cost for part, cost in pairs for stage in part.noisy_stages}, hardware, start_s
     )

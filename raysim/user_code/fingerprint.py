@@ -21,6 +21,7 @@ import itertools
 import re
 import sys
 import types
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from pathlib import Path
@@ -57,6 +58,17 @@ _FIRST_HOMES = {
 """What has moved since a release. Stored digests of code that uses it have the module of that time."""
 
 _NAMES: ContextVar[Mapping[str, str]] = ContextVar("names", default=MappingProxyType({}))
+_OF_ARRAYS: ContextVar[dict[int, tuple[Any, str]] | None] = ContextVar("of arrays", default=None)
+
+
+@contextlib.contextmanager
+def hash_arrays_once() -> Iterator[None]:
+    """Within the context an array keeps its first fingerprint, as the runs of a job keep their first examples."""
+    token = _OF_ARRAYS.set({})
+    try:
+        yield
+    finally:
+        _OF_ARRAYS.reset(token)
 
 
 def fingerprint(value: Any) -> str:
@@ -68,9 +80,15 @@ def fingerprint(value: Any) -> str:
     if isinstance(value, Named):
         names = fingerprint(value.client_names).rpartition(" ")[2]
         return f"{fingerprint(value.without_names())} names:{names}"
+    known = _OF_ARRAYS.get()
+    if known and id(value) in known and known[id(value)][0]() is value:
+        return known[id(value)][1]
     hasher = _Hasher()
     hasher.add(value)
-    return f"{_description(value)} {'code:' if hasher.code else ''}{hasher.digest.hexdigest()[:16]}"
+    text = f"{_description(value)} {'code:' if hasher.code else ''}{hasher.digest.hexdigest()[:16]}"
+    if known is not None and type(value) is np.ndarray:
+        known[id(value)] = weakref.ref(value), text
+    return text
 
 
 def same_prints(recorded: str, current: str) -> bool:

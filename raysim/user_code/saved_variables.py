@@ -98,7 +98,7 @@ class SavedVariables:
                 self._later(_restore_tensor, value, value.detach().clone())
         elif isinstance(value, np.ndarray):
             if type(value) is np.ndarray and value.flags.writeable and self._has_room(value.nbytes):
-                self._later(np.copyto, value, value.copy())
+                self._later(_restore_array, value, value.copy())
         else:
             return False
         return True
@@ -150,6 +150,11 @@ def _refill(container: Any, contents: Any) -> None:
     container.clear()
     fill = container.update if isinstance(container, (dict, set)) else container.extend
     fill(contents)
+
+
+def _restore_array(array: np.ndarray, saved: np.ndarray) -> None:
+    if array.tobytes() != saved.tobytes():  # any write would make a copy of a mapped array
+        np.copyto(array, saved)
 
 
 def _restore_tensor(tensor: Tensor, saved: Tensor) -> None:

@@ -55,7 +55,7 @@ class Sources:
             if id(value) not in seen:
                 seen[id(value)] = value
                 left += filter(_may_lead_on, self._follow(value))
-        self.loaded = [name for name in list(sys.modules) if name in self.files and _is_imported(name)]
+        self.loaded = [name for name in list(sys.modules) if name in self.files and is_imported(name)]
         return list(seen.values())
 
     def variables(self) -> list[tuple[str, str]]:
@@ -155,7 +155,7 @@ def _may_lead_on(value: Any) -> bool:
     )
 
 
-def _is_imported(name: str) -> bool:
+def is_imported(name: str) -> bool:
     """A module that starts the job while it is imported would start it again in every process."""
     return not getattr(sys.modules[name].__spec__, "_initializing", False)
 

@@ -44,6 +44,7 @@ from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, S
 from raysim.report.headline import is_personal
 from raysim.runtime.earlier import corrections
 from raysim.runtime.folder import resuming
+from raysim.runtime.listeners import heartbeat
 from raysim.runtime.preparation import reuse
 from raysim.stopping import Ending, written
 from raysim.stored import checkpoint, manifest, origin, owner, reading, storage
@@ -365,6 +366,8 @@ class RunFolder(RunRecord):
 
     def on_event(self, event: Event, run: Any = None) -> None:
         """Write a row of metrics, a checkpoint, or how the run ended."""
+        if isinstance(event, (Saved, Ended)):
+            heartbeat.run_checks()
         if isinstance(event, Evaluated):
             with self._guard_write(METRICS) as file, open(file, "a") as lines:
                 lines.write(self._metrics.add(dict(event.numbers)))

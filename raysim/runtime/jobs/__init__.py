@@ -3,6 +3,7 @@
 searches.py      the one entry: runs a job's searches, which propose runs and store their results
 hardware.py      chooses CPUs or GPUs, and the most processes, once for all runs
 runner.py        makes a search's calls in this process or on workers, and lets searches go on side by side
+local_runner.py  moves a job between this process and workers of this machine
 pool.py          the queue of calls, with retries and the stop; worker.py is one of its processes
 ray_workers.py   its processes on Ray; local_workers.py those on this machine, whose number local_room.py decides
 calls.py         what a call knows of its job; checkpoints.py keeps the state of a call that has no folder

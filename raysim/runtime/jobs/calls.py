@@ -29,6 +29,16 @@ STOPPING = threading.Event()
 driver: DriverNode | None = None
 """In a worker, the node that has the job's data and folder."""
 
+pipe: Any = None
+"""In a worker of the job's own machine, its connection to the job."""
+_SENDING = threading.RLock()
+
+
+def send_to_job(message: Answer | Callable[[], object]) -> None:
+    """Send an answer through ``pipe``, or a function for the job's process to call."""
+    with _SENDING:
+        pipe.send(message)
+
 
 class JobStopped(KeyboardInterrupt):
     """Ends a search because of a signal, or an error elsewhere in its job. The job then raises that cause."""

@@ -19,6 +19,7 @@ from raysim.runtime.conduct import reuse_memory
 from raysim.runtime.folder.checkpoint_timer import CheckpointTimer
 from raysim.runtime.incremental import IncrementalRun
 from raysim.runtime.jobs import calls
+from raysim.runtime.listeners import heartbeat
 from raysim.runtime.listeners.events import EventLog, Watch
 from raysim.simulation import Simulation
 from raysim.stored import storage
@@ -103,6 +104,7 @@ def _load(work: Resumable, source: Path) -> None:
 
 
 def _save(work: Resumable, target: Path) -> None:
+    heartbeat.run_checks()
     try:
         with tempfile.TemporaryDirectory(prefix="raysim-") as written:
             work.save(Path(written))

@@ -23,7 +23,7 @@ from raysim.runtime.folder import abandoned, run_folder
 from raysim.runtime.jobs import calls
 from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.listeners.events import EventLog, Listeners
-from raysim.runtime.listeners.logged_runs import Loggers, configuration
+from raysim.runtime.listeners.logged_runs import Loggers, configuration, learning_curve
 from raysim.runtime.listeners.telemetry import Telemetry, name_of
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, reading, storage
@@ -39,7 +39,7 @@ def run_in_folder(
     if is_new:  # an interrupted run stays on the kind of device that it began on
         simulation = runner.hardware.place_run(simulation)
     if runner.has_workers and not str(place).startswith("memory://"):
-        return _run_on_worker(runner, simulation, place, loggers)
+        return _run_on_worker(runner, simulation, place, loggers, is_new)
     if place is None or is_new:
         return launch.drive(simulation, place, group=loggers).uninterrupted().metrics
     given = simulation if _needs_experiment(simulation, place) else None
@@ -61,7 +61,7 @@ def _needs_experiment(simulation: Simulation, place: Path | str) -> bool:
 
 
 def _run_on_worker(
-    runner: Runner, simulation: Simulation, place: Path | str | None, loggers: Loggers
+    runner: Runner, simulation: Simulation, place: Path | str | None, loggers: Loggers, is_new: bool
 ) -> pd.DataFrame:
     """The loggers belong to this process, and get the metrics at the end."""
     simulation = launch.with_absolute_paths(simulation)
@@ -71,7 +71,8 @@ def _run_on_worker(
     affinity = simulation.seed, type(simulation.data), ascii(simulation.partition)
     name = f"the run {run_name(place, simulation)}"
     try:
-        table = runner.call(functools.partial(_train, simulation, text, absolute), affinity, name)
+        train = functools.partial(_train, simulation.replaced(loggers=()), text, absolute, is_new)
+        table = runner.call(train, affinity, name)
     except owner.Superseded:
         raise
     except BaseException as error:
@@ -88,16 +89,21 @@ def _run_on_worker(
             simulation.loggers, RunInfo(run_name(place, simulation), configuration(text)), place
         )
         logged.log(rows_of(table))
-        logged.end("diverged" if has_diverged(table) else "finished")
+        figures = learning_curve(run_name(place, simulation), table)
+        logged.end("diverged" if has_diverged(table) else "finished", figures)
     return table
 
 
-def _train(simulation: Simulation, text: str, place: Path | str | None) -> pd.DataFrame:
+def _train(simulation: Simulation, text: str, place: Path | str | None, is_new: bool) -> pd.DataFrame:
     """The folder shows how far an earlier attempt has come."""
     from raysim.runtime.cluster.driver_disk import place_from_here  # imports Ray
 
     if place is not None and calls.driver:
         place = place_from_here(place, calls.driver)
+    # Back in the job's process, earlier runs may have changed variables that a worker's checkpoints depend on.
+    is_back = not (calls.driver or calls.pipe)
+    if is_new and is_back and isinstance(place, Path) and owner.is_worker(place):
+        owner.remove_run(place)
     has_begun = place is not None and storage.content(place, STATUS) is not None
     if place is not None and not has_begun:
         run_folder.begin(place, text)

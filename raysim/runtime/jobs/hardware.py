@@ -15,7 +15,7 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from types import ModuleType
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import torch
 
@@ -23,19 +23,24 @@ from raysim import spec
 from raysim.core.machine import portable
 from raysim.core.machine.cores import cores
 from raysim.core.placement import IN_JOB, Placement
+from raysim.data import Arrays
 from raysim.engine.machine import gpu_memory
 from raysim.engine.machine.gpu_choice import CORES, RoundTimes, estimate_round
 from raysim.engine.machine.stack_sizes import ROOM
 from raysim.engine.machine.threads import usable_cores
 from raysim.files.file_systems import reason
 from raysim.report.units import count_text
-from raysim.runtime.jobs.local_room import WORTH, Kind, count_processes, find_kinds, measure_each
+from raysim.runtime.jobs import local_room
+from raysim.runtime.jobs.local_room import Kind, Room, can_leave, find_kinds, measure_each, measure_room
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.laws.on_gpu import find_rule_obstacle
+from raysim.runtime.laws.specimen import leave_no_trace
 from raysim.runtime.preparation.device import find_obstacle, has_usable_gpu, written_for_gpu
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
+from raysim.runtime.snapshot.guard import parts_of_program
 from raysim.simulation import Simulation
+from raysim.user_code.saved_variables import SavedVariables
 
 MOST_PROCESSES = 200  # that a job asks for unless ``concurrent`` says more, as in Ray Tune
 MOST_SHARING = 4  # processes on a GPU; they take turns on it, and gain only while it waits for their launches
@@ -106,12 +111,51 @@ class ManyRuns:
         return list(self.stacks)
 
     @functools.cached_property
-    def local_processes(self) -> int:
-        """How many processes of this machine it is worth; 0 if it stays in this one."""
+    def experiments(self) -> list[Simulation]:
+        """The first experiment of each stack, without repetitions."""
+        return list({id(stack[0]): stack[0] for stack in self.all_stacks}.values())
+
+    @functools.cached_property
+    def program_parts(self) -> dict[str, Any]:
+        """The parts that may read or change variables of the calling program."""
+        return parts_of_program(self.experiments)
+
+    @functools.cached_property
+    def may_leave(self) -> bool:
+        """True if its settings allow several processes of this machine."""
         most = min(self.limit, usable_cores())
         if most < 2 or self.route == "process" or self.placement.threads or self.writes_to_url:
-            return 0
-        return count_processes(self.all_stacks, most, self.reused)
+            return False
+        return len(self.all_stacks) > 1 and all(map(can_leave, self.experiments))
+
+    @functools.cached_property
+    def room(self) -> Room:
+        """Its work and its room on this machine. The program must not notice that they are measured."""
+        most = min(self.limit, usable_cores())
+        if self.may_leave:
+            with contextlib.suppress(Exception), leave_no_trace(self._save_variables()):
+                return measure_room(self.all_stacks, most, self.reused)
+        return Room()
+
+    @functools.cached_property
+    def local_processes(self) -> int:
+        """How many processes of this machine it begins with; 0 if it begins in this one."""
+        with contextlib.suppress(Exception):  # from the program's objects
+            # Code that acts outside its variables first shows in this process whether it changes them too.
+            if self.may_leave and not self._save_variables().lasting:
+                return self.room.processes if self.room.seconds > local_room.WORTH else 0
+        return 0
+
+    def _save_variables(self) -> SavedVariables:
+        parts = self.program_parts.values()  # of which arrays of examples are only read
+        return SavedVariables([(part.loss, part.augment) if type(part) is Arrays else part for part in parts])
+
+    def may_use_cores(self, hardware: Hardware) -> bool:
+        """Return whether it can train in several processes without Ray, on this hardware."""
+        place = self.placement
+        if place.actors or hardware.share or _needs_ray(self) or hardware.device_of(place) == "cuda":
+            return False
+        return not (self.began_on == "any" and has_usable_gpu()) and self.may_leave
 
 
 class _Gpus(NamedTuple):
@@ -242,10 +286,12 @@ def count_shares(job: ManyRuns, kinds: list[Kind], number: int, cores_each: floa
     sharing = max(1, min(wanted, int(gpus.cores_each / job.placement.process_cpus)))
     may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
     if may_stay and sharing > 1:
-        sharing = min(sharing, job.local_processes or 1)
+        # Ray's processes, which share a GPU, do not watch the program's variables.
+        must_stay = job.program_parts or any(sim.loggers for sim in job.experiments)
+        sharing = 1 if must_stay else min(sharing, job.local_processes or 1)
     may_choose = not job.asks_for_gpus and job.began_on != "cuda"
     works = measure_each(kinds, _estimate_work) if may_choose or (may_stay and sharing > 1) else []
-    if may_stay and sum(work.rounds * work.times.on_gpu for work in works) < WORTH:
+    if may_stay and sum(work.rounds * work.times.on_gpu for work in works) < local_room.WORTH:
         sharing = 1
     if may_choose and not _is_worth_gpus(job, works, gpus, width, sharing):
         sharing = 0
@@ -329,10 +375,8 @@ def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
     place = job.placement
     is_cluster = place.address is not None or IN_JOB in os.environ
     if not (place.actors or hardware.share or _needs_ray(job)):
-        may_use_gpu = hardware.device_of(place) == "cuda" or (job.began_on == "any" and has_usable_gpu())
-        if may_use_gpu or not (most := job.local_processes):
+        if not job.may_use_cores(hardware) or not (most := job.local_processes):
             return hardware
-        tell(f"The runs train in up to {most} processes. The field concurrent sets a lower limit.")
         return replace(hardware, most=most, is_local=True)
     if not is_cluster and (hardware.share or job.route == "tune"):  # Tune checks the machine itself
         return replace(hardware, most=hardware.most or job.limit)

@@ -7,7 +7,7 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
 
@@ -81,27 +81,29 @@ def measure_each(kinds: list[Kind], measure: Callable[[Prepared, Kind], T]) -> l
     return results
 
 
-def count_processes(stacks: Stacks, most: int, reused: int) -> int:
-    """Return up to ``most`` processes, each of which keeps ``reused`` experiments; 0 to stay in this process."""
-    experiments = {id(stack[0]): stack[0] for stack in stacks}
-    if len(stacks) < 2 or not all(map(_can_leave, experiments.values())):
-        return 0
+class Room(NamedTuple):
+    """The estimated seconds of a job on one core, and the processes that fit into memory; 0 unless two do."""
+
+    seconds: float = 0.0
+    processes: int = 0
+
+
+def measure_room(stacks: Stacks, most: int, reused: int) -> Room:
+    """Return the room for up to ``most`` processes, each of which keeps ``reused`` experiments."""
     costs = measure_each(find_kinds(stacks), lambda ready, kind: _estimate_cost(ready, kind, reused))
-    if sum(seconds for seconds, _ in costs) <= WORTH:
-        return 0
+    if not costs:
+        return Room()
     allocator.give_back()
     number = int(min(most, MEMORY_SHARE * memory.physical() / max(size for _, size in costs)))
-    return number if number > 1 else 0
+    return Room(sum(seconds for seconds, _ in costs), number if number > 1 else 0)
 
 
-def _can_leave(sim: Simulation) -> bool:
-    """A program's own parts may read or change its variables, and its loggers show each round as it ends."""
-    if sim.loggers or sim.execution.form == "fastest":  # timings would choose another form on a busy machine
+def can_leave(sim: Simulation) -> bool:
+    """Return whether an experiment may train on a worker. For a program's own parts, ``Guard`` decides."""
+    if sim.execution.form == "fastest":  # timings would choose another form on a busy machine
         return False
-    if not any(spec.own_parts(sim)):
+    if not (import_paths.is_command() and any(spec.own_parts(sim))):
         return True
-    if not import_paths.is_command():
-        return False
     from raysim.runtime.jobs.worker import pickle_call  # imports Ray
 
     try:

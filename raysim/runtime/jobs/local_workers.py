@@ -24,6 +24,7 @@ from raysim.core.machine import portable
 from raysim.core.machine.children import ignore_signal
 from raysim.engine.machine import threads
 from raysim.engine.machine.allocator import reusing_memory
+from raysim.runtime.jobs import calls as job_calls
 from raysim.runtime.jobs.pool import Pool, Process
 from raysim.runtime.jobs.worker import Worker, pickle_call
 from raysim.runtime.listeners import heartbeat
@@ -115,7 +116,8 @@ class LocalPool(Pool[_Subprocess]):
                 for pipe in (process.calls, process.control):
                     if pipe in readable:
                         self._on_message(process, pipe.recv())
-                if process.child.poll() is None:  # a dead worker's children may keep its pipes open
+                # A dead worker's last messages count, and its children may keep its pipes open.
+                if process.child.poll() is None or process.calls.poll():
                     continue
             code = process.end(ending.PATIENCE)
             why = f"the exit code was {code}. To train in the job's own process, set concurrent to 1"
@@ -126,7 +128,7 @@ class LocalPool(Pool[_Subprocess]):
 def serve_calls(calls_file: int, control_file: int, reused: int) -> None:
     """Be a process of the pool, with these descriptors of its pipes, until the job's process has ended."""
     signal.signal(signal.SIGTERM, ignore_signal)  # which forked children do not keep
-    calls = Connection(calls_file)
+    calls = job_calls.pipe = Connection(calls_file)
     worker = Worker(None, 0, os.getcwd(), reused)
     threading.Thread(target=_follow_job, args=(Connection(control_file), worker), daemon=True).start()
     with contextlib.suppress(EOFError, OSError), reusing_memory():

@@ -206,10 +206,12 @@ class Pool(ABC, Generic[P]):
                     stacklevel=2,
                 )
 
-    def _on_message(self, process: P, message: str | bool | Answer) -> None:
-        """A worker sends its name when it is ready, then whether it has ended a round, and answers."""
+    def _on_message(self, process: P, message: str | bool | Answer | Callable[[], object]) -> None:
+        """A worker sends its name when it is ready, then whether it has ended a round, its output, and answers."""
         call = process.call
-        if isinstance(message, str):
+        if callable(message):
+            message()
+        elif isinstance(message, str):
             process.name = message
             process.failed_starts = 0
         elif call and message:

@@ -10,10 +10,12 @@ import contextlib
 import contextvars
 import sys
 import threading
+import time
 import warnings
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from concurrent.futures import Future
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 import greenlet
@@ -89,6 +91,35 @@ def current_runner() -> Runner:
     return _CURRENT.get() or Runner()
 
 
+@dataclass(eq=False)
+class _Batch:
+    """A call of ``each``, whose remaining items further coroutines can take at any time."""
+
+    search: Callable[[Any], Any]
+    left: deque[tuple[int, Any]]
+    size: int
+    results: dict[int, Any] = field(default_factory=dict)
+    errors: list[BaseException] = field(default_factory=list)
+    running: dict[int, Future[None]] = field(default_factory=dict)
+    end: Future[None] = field(default_factory=Future)
+    began: float = field(default_factory=time.monotonic)
+    context: contextvars.Context = field(default_factory=contextvars.copy_context)
+    settings: Any = field(default_factory=lambda: (warnings.filters, warnings.showwarning))
+
+    @property
+    def has_ended(self) -> bool:
+        return not self.running and bool(self.errors or not self.left)
+
+    def seconds_left(self) -> float:
+        begun = self.size - len(self.left)
+        return (time.monotonic() - self.began) * len(self.left) / max(1, begun)
+
+
+_POSITION: contextvars.ContextVar[tuple[tuple[_Batch, int], ...]] = contextvars.ContextVar(
+    "position", default=()
+)
+
+
 class PoolRunner(Runner):
     """Runs calls on workers of Ray or of this machine, which start with the first; arguments as for ``RayPool``."""
 
@@ -107,6 +138,7 @@ class PoolRunner(Runner):
         self._error: BaseException | None = None
         self._loop = greenlet.getcurrent()
         self._ready: deque[greenlet.greenlet] = deque()
+        self._batches: list[_Batch] = []
         self._awaited: dict[threading.Event, Future[None]] = {}
 
     def _create_pool(self) -> Pool[Any]:
@@ -163,23 +195,12 @@ class PoolRunner(Runner):
     def _resume_searches(self, pool: Pool[Any]) -> None:
         """Searches come before the pool, so that a free worker gets the next trial rather than a run that can wait."""
         until = pool.now() + POLL_SECONDS
-        while self._ready and pool.now() < until:
-            self._ready.popleft().switch()
+        while pool.now() < until:
             for event in [each for each in self._awaited if each.is_set() or self._is_stopping]:
                 self._awaited.pop(event).set_result(None)
-
-    def _spawn(self, work: Callable[[], None]) -> Future[None]:
-        future: Future[None] = Future()
-        settings = warnings.filters, warnings.showwarning
-
-        def run() -> None:
-            warnings.filters, warnings.showwarning = settings
-            future.set_result(work())
-
-        coroutine = greenlet.greenlet(run, self._loop)
-        coroutine.gr_context = contextvars.copy_context()
-        self._ready.append(coroutine)
-        return future
+            if not self._ready:
+                return
+            self._ready.popleft().switch()
 
     def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
         """See ``Runner``."""
@@ -192,34 +213,70 @@ class PoolRunner(Runner):
 
     def wait_for(self, event: threading.Event) -> None:
         """See ``Runner``."""
-        if not event.is_set():
+        if self.has_workers and not event.is_set():
             self._await(self._awaited.setdefault(event, Future()))
+        self._await_turn()
+
+    def _await_turn(self) -> None:
+        """Back in this process, go on in the order of ``Runner``, which the user's variables may show."""
+        for batch, position in () if self.has_workers else _POSITION.get():
+            while earlier := [each for each in batch.running if each < position]:
+                self._await(batch.running[max(earlier)])
         if self._is_stopping:
             raise JobStopped
 
     def each(self, search: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
         """See ``Runner``."""
         left = deque(enumerate(items))
-        if len(left) < 2:
-            return [search(item) for _, item in left]
-        self._open_pool()
-        results: list[Any] = [None] * len(left)
-        errors: list[BaseException] = []
+        batch = _Batch(search, left, len(left))
+        self._batches.append(batch)
+        try:
+            if self.has_workers and batch.size > 1:
+                self._spread(batch)
+            else:
+                self._work_on(batch)
+            if not batch.has_ended:
+                self._await(batch.end)
+        finally:
+            self._batches.remove(batch)
+        if batch.errors:  # the others were stopped because of the first real one
+            raise min(batch.errors, key=lambda error: isinstance(error, KeyboardInterrupt))
+        return [batch.results[position] for position in range(batch.size)]
+
+    def _spread(self, batch: _Batch) -> None:
+        """Start coroutines for the remaining items."""
 
         def work() -> None:
-            while left and not errors:
-                i, item = left.popleft()
-                try:
-                    results[i] = search(item)
-                except BaseException as error:
-                    errors.append(error)
-                    self._stop()
+            warnings.filters, warnings.showwarning = batch.settings
+            self._work_on(batch)
 
-        for future in [self._spawn(work) for _ in range(min(len(left), self.hardware.most + LOOKAHEAD))]:
-            self._await(future)
-        if errors:  # the others were stopped because of the first real one
-            raise min(errors, key=lambda error: isinstance(error, KeyboardInterrupt))
-        return results
+        self._open_pool()
+        for _ in range(min(len(batch.left), self.hardware.most + LOOKAHEAD)):
+            coroutine = greenlet.greenlet(work, self._loop)
+            coroutine.gr_context = batch.context.copy()
+            self._ready.append(coroutine)
+
+    def _before_item(self) -> None:
+        """Here no run is in progress in this process, so a job can change where it trains."""
+
+    def _work_on(self, batch: _Batch) -> None:
+        while batch.left and not batch.errors:
+            self._before_item()
+            position, item = batch.left.popleft()
+            batch.running[position] = Future()
+            token = _POSITION.set((*_POSITION.get(), (batch, position)))
+            try:
+                self._await_turn()
+                batch.results[position] = batch.search(item)
+            except BaseException as error:
+                batch.errors.append(error)
+                if self._pool and batch.size > 1:
+                    self._stop()
+            finally:
+                _POSITION.reset(token)
+                batch.running.pop(position).set_result(None)
+            if batch.has_ended:
+                batch.end.set_result(None)
 
     def release(self) -> None:
         """See ``Runner``. Raises the error with which the pool has given up, or KeyboardInterrupt after a signal."""

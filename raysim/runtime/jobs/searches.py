@@ -9,11 +9,13 @@ from dataclasses import dataclass, replace
 from raysim.core.placement import Placement
 from raysim.runtime.idle_workers import Width, advise_on_width
 from raysim.runtime.jobs.hardware import ManyRuns, borrow_ray, choose_hardware
+from raysim.runtime.jobs.local_runner import LocalRunner
 from raysim.runtime.jobs.runner import PoolRunner, Runner
 from raysim.runtime.laws.findings import warn_of_broken_laws
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.preparation.reuse import Reuse
+from raysim.runtime.processes import Hardware
 
 CHECKED = 32
 """The stacks of each search in which the user's parts are looked for."""
@@ -58,11 +60,15 @@ def run_searches(searches: Iterable[Search], tell: Callable[[str], object] | Non
         chosen = [choose_hardware(work, tell) for work in works]  # any refusal comes before the first run
         warn_of_broken_laws(stack[0] for stack in itertools.chain(*due) if stack)
         for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
+            runner = _create_runner(work, hardware, tell)
             for line in advise_on_width((search.width for search in group), work, hardware):
                 tell(line)
-            runner = (
-                PoolRunner(work.placement, hardware, tell, work.reused) if hardware.most else Runner(hardware)
-            )
             order = Runner() if any(search.is_alone for search in group) else runner
             with runner.active(), Reuse(work.reused).active():
                 order.each(lambda search, runner=runner: search.run(runner), group)
+
+
+def _create_runner(work: ManyRuns, hardware: Hardware, tell: Callable[[str], object]) -> Runner:
+    if hardware.most and not hardware.is_local:
+        return PoolRunner(work.placement, hardware, tell, work.reused)
+    return LocalRunner(work, hardware, tell) if work.may_use_cores(hardware) else Runner(hardware)

@@ -32,6 +32,7 @@ from raysim.stored import manifest, origin, storage
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
+    from pandas import DataFrame
 
     from raysim.simulation import Simulation
 
@@ -83,10 +84,7 @@ class RunLogging(Listener):
 
     def on_result(self, result: EndedRun) -> None:
         """Forward the status and the learning curves, and wait for the run's own loggers."""
-        figures = {}
-        if len(result.metrics) > 1:
-            figures["learning_curve"] = png(overview({result.label: result.metrics}))
-        self._run.end(result.status, figures)
+        self._run.end(result.status, learning_curve(result.label, result.metrics))
         if self._own:
             self._loggers.close()
         self._warn()
@@ -399,6 +397,11 @@ def configuration(text: str) -> dict[str, Any]:
     """Return the fields of an experiment's or sweep's file by dotted path, without the loggers."""
     tree = read_yaml(text)
     return flat({name: value for name, value in tree.items() if name != "loggers"})
+
+
+def learning_curve(label: str, metrics: DataFrame) -> dict[str, bytes]:
+    """Return the figure of a run by its name; none for a single row."""
+    return {"learning_curve": png(overview({label: metrics}))} if len(metrics) > 1 else {}
 
 
 def png(figure: Figure) -> bytes:

@@ -1,4 +1,4 @@
-"""Shows in a job's own process what the user's code prints on Ray. The lines pass through Ray's key-value store.
+"""Shows in a job's own process what the user's code prints. On Ray, the lines pass through its key-value store.
 
 Ray's ``log_to_driver`` would add Ray's own messages, merge similar lines, and lose the last ones.
 """
@@ -6,13 +6,16 @@ Ray's ``log_to_driver`` would add Ray's own messages, merge similar lines, and l
 from __future__ import annotations
 
 import contextlib
+import functools
 import inspect
+import logging
+import logging.handlers
 import os
 import sys
 import threading
 import time
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from raysim.runtime.cluster import ray_internals
@@ -94,3 +97,66 @@ class _Stream:
                     key, line.encode(errors="replace"), True, b"raysim"
                 )
         self._stream.flush()
+
+
+# ---- workers of this machine -----------------------------------------------------------------------------------------
+
+Send = Callable[[Callable[[], object]], object]
+
+
+def log_levels() -> dict[str, int]:
+    """Return the levels that are set in Python's loggers."""
+    loggers = [logging.root, *logging.root.manager.loggerDict.values()]
+    return {each.name: each.level for each in loggers if isinstance(each, logging.Logger) and each.level}
+
+
+@contextlib.contextmanager
+def relay_output(send: Send, levels: dict[str, int]) -> Iterator[None]:
+    """Pass prints and log records to the job's process, where a notebook or the program may have redirected them."""
+    for name, level in levels.items():
+        logging.getLogger(name).setLevel(level)
+    logging.root.handlers = [_RelayedRecords(send)]
+    with contextlib.ExitStack() as stack:
+        for name in ("stdout", "stderr"):
+            stream = _RelayedStream(name, send)
+            stack.callback(setattr, sys, name, getattr(sys, name))
+            stack.callback(stream.flush)
+            setattr(sys, name, stream)
+        yield
+
+
+class _RelayedStream(_Stream):
+    def __init__(self, name: str, send: Send) -> None:
+        super().__init__(name)
+        self._send = send
+
+    def write(self, text: str) -> int:
+        """Send a text at the end of its line."""
+        if os.getpid() != self._process:
+            return self._stream.write(text)
+        self._line += text
+        if "\n" in text:
+            self.flush()
+        return len(text)
+
+    def flush(self) -> None:
+        """Send what is left."""
+        if self._line and os.getpid() == self._process:
+            self._send(functools.partial(_show_text, self._name, self._line))
+        self._line = ""
+
+
+def _show_text(stream: str, text: str) -> None:
+    print(text, end="", file=getattr(sys, stream))
+
+
+class _RelayedRecords(logging.handlers.QueueHandler):
+    def __init__(self, send: Send) -> None:
+        logging.Handler.__init__(self)
+        self._send = send
+
+    def enqueue(self, record: logging.LogRecord) -> None:
+        """Send a record to its logger, or to the root if handlers from an import have had it here."""
+        logger = logging.getLogger(record.name)
+        target = logging.root if logger.handlers else logger
+        self._send(functools.partial(target.handle, record))

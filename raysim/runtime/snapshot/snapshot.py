@@ -30,6 +30,7 @@ from raysim.files import file_paths, kept_inputs
 from raysim.files.kept_inputs import Changed, KeptInputs
 from raysim.runtime.snapshot import places, prints
 from raysim.user_code.errors import errors_carried
+from raysim.user_code.fingerprint import hash_arrays_once
 from raysim.user_code.sources import Sources
 
 if TYPE_CHECKING:
@@ -91,6 +92,17 @@ def has_own_code() -> bool:
     return bool(job and job.snapshot.sources.words)
 
 
+def current_sources() -> Sources:
+    """Return the user's modules in the job that this thread works for."""
+    job = _STARTED.get() or _joined
+    return job.snapshot.sources if job else Sources()
+
+
+def unlike_variables() -> list[str]:
+    """Return the variables of the job that this process could not get when it joined."""
+    return _joined.unlike if _joined else []
+
+
 def cautions() -> list[str]:
     """Return warnings on variables that differ in this process from those that the job began with."""
     job = _STARTED.get() or _joined
@@ -134,6 +146,7 @@ def taken(root: object, is_single: bool = False) -> Iterator[Snapshot]:
         held.callback(_STARTED.reset, _STARTED.set(job))
         if not is_single:
             snapshot.inputs = held.enter_context(kept_inputs.keep_inputs(_files_in(objects)))
+            held.enter_context(hash_arrays_once())
             job.settings = snapshot.settings()
         del objects
         yield snapshot

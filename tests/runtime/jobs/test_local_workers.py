@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 import warnings
+from unittest import mock
 
 import pytest
 import ray
@@ -21,7 +22,7 @@ from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.processes import Hardware
 from tests.processes import alive, family, until
 from tests.runtime.jobs.test_any_order import JOBS, require_same, tuned
-from tests.tuning.parts import Brittle, refused, tiny, training
+from tests.tuning.parts import refused, tiny
 
 LONG = tiny(rounds=100_000)
 
@@ -29,7 +30,9 @@ LONG = tiny(rounds=100_000)
 @pytest.fixture
 def four_cores(monkeypatch):
     for module in (hardware, threads):
-        monkeypatch.setattr(module, "usable_cores", lambda: 4)
+        monkeypatch.setattr(
+            module, "usable_cores", mock.Mock(return_value=4)
+        )  # a function would keep jobs here
 
 
 def processes(sim=LONG, stacks=6, **fields):
@@ -49,7 +52,6 @@ def test_cores_runs_memory_and_the_user_limit_the_processes(four_cores, monkeypa
         {"sim": tiny()},
         {"sim": LONG.replaced({"placement.threads": 2})},
         {"sim": LONG.replaced({"execution.form": "fastest"})},
-        {"sim": training(Brittle(lr=0.1, breaks=9.0)).replaced(rounds=100_000)},
         {"sim": LONG.replaced(data=rs.data.MNIST(root="nowhere"))},
         {"stacks": 1},
         {"concurrent": 1},

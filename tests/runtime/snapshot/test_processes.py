@@ -85,7 +85,9 @@ sim = rs.Simulation(
 """
 WAYS = {
     "local": """
-hardware.usable_cores, hardware.count_processes = lambda: 2, lambda *_: 1
+rs.user_code.import_paths.is_command = lambda: True  # a program's open files would keep the job in its process
+hardware.usable_cores = lambda: 2
+hardware.measure_room = lambda *_: local_room.Room(seconds=100, processes=1)
 found = sweep([0.1, 2])
 require(found.trials())
 require_short(found.failed[0].error)
