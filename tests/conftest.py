@@ -101,6 +101,18 @@ def no_workers_by_the_clock():
 
 
 @pytest.fixture
+def earlier_patches_ignored():
+    """The suite's own patches, such as the one that times imports, would keep every job in this process."""
+    from raysim.runtime.snapshot import guard
+
+    members = guard._members_of_libraries
+    known = {id(value): value for _, value in members() if callable(value)}
+    later = lambda: ((name, value) for name, value in members() if id(value) not in known)
+    with mock.patch.object(guard, "_members_of_libraries", side_effect=later):
+        yield
+
+
+@pytest.fixture
 def figures(no_figures):
     """Runs of this test write their figures."""
     from raysim import Result

@@ -85,9 +85,8 @@ class SharedArrays:
             storage = value._untyped_storage
             if storage.device.type == "cpu" and storage.nbytes() >= SMALLEST:
                 as_bytes = torch.empty(0, dtype=torch.uint8, device="cpu").set_(storage)
-                region = self._region_of(
-                    storage, lambda: np.from_dlpack(as_bytes)
-                )  # numpy() forbids resizing
+                # numpy() would forbid resizing the storage.
+                region = self._region_of(storage, lambda: np.from_dlpack(as_bytes))
                 return region and (_as_storage, (region, value.dtype))
         return None
 

@@ -19,7 +19,7 @@ from raysim.report.units import count_text, duration
 from raysim.report.written_table import WrittenTable
 from raysim.runtime.jobs.hardware import ManyRuns, count_shares
 from raysim.runtime.jobs.local_room import WORTH, find_kinds
-from raysim.runtime.jobs.local_runner import WARM_UP
+from raysim.runtime.jobs.local_runner import PROVEN_SLOW, WARM_UP
 from raysim.runtime.processes import Hardware
 from raysim.spec.sweep_overrides import read_tree
 from raysim.study import Study
@@ -180,9 +180,11 @@ def predict_job(
     stages = {stage: cost for part, cost in pairs for stage in part.stages}
     if hardware.is_local and not hardware.most:  # the job moves to workers once its runs prove slow
         seconds = replay_stages(stages, hardware, start_s).seconds
-        if seconds > WARM_UP + WORTH and (most := job.room.processes):
+        # A job sees only the work of its current stage, so one with short stages moves later.
+        alone_s = WARM_UP if seconds / len(stages) > WORTH or len(stages) == len(parts) else PROVEN_SLOW
+        if seconds > max(alone_s, WARM_UP + WORTH) and (most := job.room.processes):
             hardware = replace(hardware, most=most)
-            start_s += WARM_UP * (1 - 1 / most)
+            start_s += alone_s * (1 - 1 / most)
     if hardware.most:
         start_s += LOCAL_START_S if hardware.is_local else measuring.CallCosts.start_s
     usual = replay_stages(stages, hardware, start_s)

@@ -88,9 +88,8 @@ def _verdict_key(simulations: Sequence[Simulation], variables: SavedVariables) -
     inputs = kept_inputs.CURRENT.get()  # between two jobs, a notebook may change what the code reads
     code = frozenset(function.__code__ for function in variables.functions)
     words = [repr([getattr(sim, field) for field in (*METHOD, "model")]).split() for sim in simulations]
-    if not unproven_parts(
-        simulations[0]
-    ):  # a guarded rule's verdict holds for all numbers, and any part of a stack
+    # A guarded rule's verdict holds for all numbers, and any part of a stack.
+    if not unproven_parts(simulations[0]):
         return (
             inputs and inputs.folder,
             code,

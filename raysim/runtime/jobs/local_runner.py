@@ -18,6 +18,7 @@ from raysim.runtime.snapshot.guard import FailedOnWorker, Guard, MustStay, find_
 from raysim.user_code import import_paths
 
 WARM_UP = 5.0  # seconds in which imports and compilation hide the pace of a job
+PROVEN_SLOW = 20.0  # seconds after which a search is expected to have many more stages
 
 
 class LocalRunner(PoolRunner):
@@ -43,12 +44,11 @@ class LocalRunner(PoolRunner):
         seconds = monotonic() - self._began
         if not self._may_move or seconds < WARM_UP or sum(len(batch.left) for batch in self._batches) < 2:
             return False
-        if (
-            signal.getsignal(signal.SIGINT) != self._handler
-        ):  # a run would remove the pool's handler at its end
-            return False
-        # The later stages of a search are unknown, but one that has taken long usually has more.
-        return max(seconds / 2, sum(batch.seconds_left() for batch in self._batches)) > local_room.WORTH
+        if signal.getsignal(signal.SIGINT) != self._handler:
+            return False  # a run would remove the pool's handler at its end
+        return (
+            seconds > PROVEN_SLOW or sum(batch.seconds_left() for batch in self._batches) > local_room.WORTH
+        )
 
     def _move_to_workers(self) -> None:
         self._may_move = False

@@ -146,7 +146,7 @@ def test_a_job_that_needs_the_script_returns_to_it(case, tmp_path):
     run_script(STAYS[case], tmp_path)
 
 
-@pytest.mark.usefixtures("blank_figures")
+@pytest.mark.usefixtures("blank_figures", "earlier_patches_ignored")
 @pytest.mark.parametrize(
     "job", [job if job is study else pytest.param(job, marks=pytest.mark.slow) for job in JOBS]
 )

@@ -28,11 +28,9 @@ LONG = tiny(rounds=100_000)
 
 
 @pytest.fixture
-def four_cores(monkeypatch):
-    for module in (hardware, threads):
-        monkeypatch.setattr(
-            module, "usable_cores", mock.Mock(return_value=4)
-        )  # a function would keep jobs here
+def four_cores(monkeypatch, earlier_patches_ignored):
+    for module in (hardware, threads):  # a function would count as a patch, and keep jobs here
+        monkeypatch.setattr(module, "usable_cores", mock.Mock(return_value=4))
 
 
 def processes(sim=LONG, stacks=6, **fields):

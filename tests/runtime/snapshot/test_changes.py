@@ -114,7 +114,7 @@ def test_a_mapped_array_is_read_only_after_a_write(monkeypatch):
     assert checksums.find_change() == "mapped"
 
 
-def test_patches_and_global_hooks_are_found(monkeypatch):
+def test_patches_and_global_hooks_are_found(monkeypatch, earlier_patches_ignored):
     with torch.nn.modules.module.register_module_forward_hook(print):
         assert find_patch().endswith("_global_forward_hooks")
     assert not find_patch()
