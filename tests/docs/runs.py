@@ -17,7 +17,11 @@ def first_cells(heading):
 
 def check(page, folder):
     overrides = [word.strip('"') for word in first_cells("override")]
+    (addition,) = (each for each in overrides if "..." in each)
+    overrides.remove(addition)  # one command may set a field only once
     changed = rs.Simulation.from_yaml((folder / "examples/quickstart.yaml").read_text(), overrides)
+    longer = rs.Simulation.from_yaml(changed.to_yaml(), [addition])
+    assert list(longer.uplink) == [*changed.uplink, rs.compressors.Sign()]
     assert changed.rule == rs.rules.Scaffold()
     assert changed.uplink == (rs.compressors.TopK(0.01),)
     assert changed.cohort is None
