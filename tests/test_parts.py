@@ -88,6 +88,7 @@ def test_pages_examples_and_notebooks_import_only_what_is_public():
     """The programs behind ``raysim papers`` also use the insides that they measure or draw with."""
     public = {module: {"", *names(module)} for module in public_modules()}
     public["raysim"] |= {"parts", "tuning"}
+    public["raysim.tuning"].add("AdaptiveSearcher")  # not in __all__, or `import *` would import Ray Tune
     of_papers = lambda file: file.parent.name in ("papers", "papers_at_scale", "published", "studies")
     inside = [
         f"{file.relative_to(ROOT)}: {module} {name}"
