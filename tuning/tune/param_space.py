@@ -40,7 +40,7 @@ class ParamSpace:
         self._paths: dict[Keys, str] = {}
         self._choices: dict[str, list[Any]] = {}
         for keys, domain in _find_domains(config, ()):
-            path = _dotted(keys)
+            path = _path_of(keys)
             if path in self.spaces:
                 raise ConfigError(f"param_space has {path} twice, nested and with dots. Rename one of them.")
             self._paths[keys] = path
@@ -131,7 +131,7 @@ def _read_range(path: str, domain: Any) -> Space:
 def _find_domains(tree: Any, keys: Keys) -> Iterator[tuple[Keys, Any]]:
     if isinstance(tree, dict) and "grid_search" in tree:
         raise ConfigError(
-            f"param_space: {_dotted(keys)} is a grid_search, but the adaptive search chooses its own values. "
+            f"param_space: {_path_of(keys)} is a grid_search, but the adaptive search chooses its own values. "
             "Use tune.choice."
         )
     if is_a(tree, "Domain"):
@@ -146,5 +146,5 @@ def _children(tree: Any) -> list[tuple[Any, Any]]:
     return list(enumerate(tree)) if type(tree) in (list, tuple) else []
 
 
-def _dotted(keys: Keys) -> str:
+def _path_of(keys: Keys) -> str:
     return ".".join(map(str, keys))

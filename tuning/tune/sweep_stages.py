@@ -31,7 +31,7 @@ class SweepStages(StageSearcher):
     def on_trial_complete(
         self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False
     ) -> None:
-        """Do nothing: the search is told of runs as they are stored."""
+        """Do nothing: the search receives each result when its run is stored."""
 
     def restore(self, checkpoint_path: str) -> None:
         """Do nothing: the search asks again for the runs that the restored trials do not make."""
