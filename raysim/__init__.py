@@ -54,6 +54,17 @@ if TYPE_CHECKING:
     from raysim.core.local import Local
     from raysim.core.placement import Placement
     from raysim.core.plugin import ConfigError
+    from raysim.core.warning_categories import (
+        DataWarning,
+        InfrastructureWarning,
+        PerformanceWarning,
+        PrivacyWarning,
+        RaysimWarning,
+        ReproducibilityWarning,
+        ResultWarning,
+        TrainingWarning,
+        UnusedFieldWarning,
+    )
     from raysim.data import augmentations, partitions
     from raysim.data.public import Public
     from raysim.engine.execution import Execution
@@ -82,17 +93,26 @@ __all__ = [
     "ClientError",
     "ConfigError",
     "DataError",
+    "DataWarning",
     "Devices",
     "Evaluation",
     "Execution",
+    "InfrastructureWarning",
     "Local",
+    "PerformanceWarning",
     "Placement",
+    "PrivacyWarning",
     "Public",
+    "RaysimWarning",
+    "ReproducibilityWarning",
     "Result",
+    "ResultWarning",
     "Simulation",
     "Stop",
     "Study",
     "TestSet",
+    "TrainingWarning",
+    "UnusedFieldWarning",
     "aggregators",
     "attacks",
     "augmentations",
@@ -139,6 +159,7 @@ _HOMES = {
     "resume": "raysim.runtime.launch",
     "run": "raysim.runtime.launch",
     "serve": "raysim.web.page_server",
+    **{name: "raysim.core.warning_categories" for name in __all__ if name.endswith("Warning")},
 }
 _MOVED = {
     "augmentations": "raysim.data.augmentations",

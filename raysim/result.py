@@ -23,6 +23,7 @@ from raysim.core.interfaces import DataError, Dataset
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server, ServerState
 from raysim.core.traits import trait
+from raysim.core.warning_categories import ResultWarning
 from raysim.data.tables.tabular_data import Table
 from raysim.engine.kinds import Kinds
 from raysim.engine.machine.torch_defaults import torch_defaults
@@ -323,6 +324,7 @@ class Result:
                 "The clients of this run have layers or models of their own, but this is the global model, which may "
                 "predict much worse for each of them. In Python, pass client=NUMBER or client='NAME' for a client's "
                 "model (the run needs a folder), or client='server'. The command predict has --client.",
+                ResultWarning,
                 stacklevel=5,
             )
         last = int(self.totals.get("round", 0))

@@ -21,6 +21,7 @@ from raysim.core.optimizer import Optimizer
 from raysim.core.own_code import OwnOptimizer
 from raysim.core.plugin import ConfigError, Plugin, fields_of, shown
 from raysim.core.traits import Trait, trait
+from raysim.core.warning_categories import SwitchedOffWarning, TrainingWarning, UnusedFieldWarning
 from raysim.engine.formulas import needs_loss
 from raysim.engine.machine import global_generators, memory
 from raysim.engine.rows.personal_layers import fit_layers
@@ -186,15 +187,16 @@ def warn_of_unread(simulation: Experiment) -> None:
     """Warn of each field that differs from its default but has no effect, and pass on the parts' other warnings."""
     for part in _parts(simulation):
         for name, reason in trait(part, "unused_fields")(simulation) or ():
-            _warn(part, [name], reason)
+            _warn(part, [name], reason, _category_of_unused(part))
     for message in _messages(simulation, "warnings_in"):
-        warnings.warn(message, stacklevel=2)
+        warnings.warn(message, TrainingWarning, stacklevel=2)
     rule = simulation.rule
     has_own = rule.own_models or type(rule).personal_models is not Rule.personal_models or predicts(rule)
     if rule.personal and not has_own:
         warnings.warn(
             f"{type(rule).__name__} sets personal = True, but every client is measured with the global model. "
             'Define personal_models, or set own_models = True if clients keep theirs in the rows "model".',
+            UnusedFieldWarning,
             stacklevel=2,
         )
 
@@ -214,7 +216,11 @@ def warn_of_no_steps(simulation: Experiment, draws: bool) -> None:
     batches = [] if simulation.devices else ["batch_size", "accumulate"]  # a gradient takes their time
     _warn(local, [*several, *batches, "shuffle", "objective", "clip_norm", "layers"], reason)
     if draws:
-        warnings.warn(f"The model's dropout and other random layers have no effect: {reason}.", stacklevel=2)
+        warnings.warn(
+            f"The model's dropout and other random layers have no effect: {reason}.",
+            UnusedFieldWarning,
+            stacklevel=2,
+        )
 
 
 def _messages(simulation: Experiment, method: Trait) -> Iterator[str]:
@@ -236,7 +242,15 @@ def _parts(value: Any) -> Iterator[Plugin]:
             yield from _parts(inner)
 
 
-def _warn(part: Plugin, names: list[str], reason: str) -> None:
+def _category_of_unused(part: Plugin) -> type[Warning]:
+    """A search may try 0 for a field, and hides the warnings of the fields that this switches off."""
+    values = (getattr(part, field.name, None) for field in fields_of(type(part)))
+    if any(type(value) in (int, float) and value == 0 for value in values):
+        return SwitchedOffWarning
+    return UnusedFieldWarning
+
+
+def _warn(part: Plugin, names: list[str], reason: str, category: type[Warning] = UnusedFieldWarning) -> None:
     """Warn of those of these fields that do not have their default."""
     for field in fields_of(type(part)):
         if field.name not in names:
@@ -248,6 +262,7 @@ def _warn(part: Plugin, names: list[str], reason: str) -> None:
             cure = "Write 1." if is_required else "Leave it out."
             warnings.warn(
                 f"{type(part).__name__}.{field.name} is {shown(value)}, which has no effect: {reason}. {cure}",
+                category,
                 stacklevel=3,
             )
 

@@ -14,6 +14,7 @@ from torch import nn
 
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, DataError
+from raysim.core.warning_categories import ResultWarning
 from raysim.data.common.extras import import_optional
 from raysim.data.tokenizers import Pretrained, portable
 from raysim.data.tokens import run_tokenizer
@@ -79,6 +80,7 @@ def save_file(module: nn.Module, file: Path, inputs: Callable[[], Inputs]) -> No
         warnings.warn(
             f"{file} has adapters that a network without LoRA does not load. For such a network, save "
             "LoRA.merged(result.model()).state_dict(), or a folder for peft.",
+            ResultWarning,
             stacklevel=4,
         )
 
@@ -152,7 +154,7 @@ def save_language_model(
         few = inputs or language_folder.made_up_tokens(network, length)
         language_folder.require_same_scores(place, module, few, failure)
     if caution:
-        warnings.warn(caution, stacklevel=4)
+        warnings.warn(caution, ResultWarning, stacklevel=4)
 
 
 def _add_tokenizer(tokenizer: Any, network: Any, place: Path, folder: Path) -> str:
@@ -207,5 +209,6 @@ def _warn_of_unit(unit: building.InUnit | None, path: Path) -> None:
         warnings.warn(
             f"{path} holds only weights, and with them your network predicts standardised targets. In their own unit "
             f"they are {unit.mean!r} + {unit.std!r} * output. Files .pt2 and .onnx include this step.",
+            ResultWarning,
             stacklevel=5,
         )

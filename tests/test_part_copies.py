@@ -74,7 +74,7 @@ def with_warnings(function, *arguments):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         result = function(*arguments)
-    return result, [str(each.message) for each in caught if each.category is UserWarning]
+    return result, [str(each.message) for each in caught if issubclass(each.category, UserWarning)]
 
 
 def label(value):

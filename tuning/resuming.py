@@ -13,6 +13,7 @@ from typing import Any
 from raysim import spec
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.report.units import count_text
 from raysim.simulation import Simulation
 from raysim.stored.digests import Digests
@@ -122,6 +123,7 @@ def match_stored_runs(
         warnings.warn(
             f"In {folder}, {longer}: finished runs start again, because a sweep keeps no models. {SHORTER} has their "
             "metrics so far.",
+            PerformanceWarning,
             stacklevel=2,
         )
         return [run for run in placed if run.trial >= 0]
@@ -313,5 +315,6 @@ def _warn_of_repeated(
         warnings.warn(
             f"The sweep in {folder} repeats {count_text(len(repeated), 'run')}. "
             f"For {spaces.label(first.values)}, {why}.",
+            PerformanceWarning,
             stacklevel=3,
         )

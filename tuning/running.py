@@ -8,6 +8,7 @@ import itertools
 import warnings
 from collections.abc import Sequence
 
+from raysim.core.warning_categories import ResultWarning, UnusedFieldWarning, WarningRecord
 from raysim.files.kept_inputs import Changed
 from raysim.report.judging import budget_of, rows_of
 from raysim.runtime.jobs import checkpoints
@@ -68,12 +69,10 @@ def _run(sweep: OpenSweep, runner: Runner) -> None:
     )
     try:
         with watch, log_runs(watch, sweep.place, sweep.store) as sweep.keep:
-            cautions = (
-                *describe_unused_placement(definition, hardware.share > 0),
-                *metric_warnings(definition),
-            )
-            for text in filter(None, (*cautions, describe_substitution(definition))):
-                watch.warn(text)
+            for text in filter(None, describe_unused_placement(definition, hardware.share > 0)):
+                watch.warn(WarningRecord.of(text, UnusedFieldWarning))
+            for text in filter(None, (*metric_warnings(definition), describe_substitution(definition))):
+                watch.warn(WarningRecord.of(text, ResultWarning))
             warn_of_earlier(definition, sweep.runs)
             if sweep.route_on(hardware) == "tune":
                 _run_in_tune(sweep, runner)

@@ -16,6 +16,7 @@ import pandas as pd
 
 from raysim import old_names
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.folder_names import require_folder_name
 from raysim.report import written_table
@@ -354,7 +355,7 @@ class Sweep:
             NoBest: every configuration diverged, failed or missed the target.
         """
         if tie := Verdict(self._require_runs(), self.outline).tie():
-            warnings.warn(tie, stacklevel=2)
+            warnings.warn(tie, ResultWarning, stacklevel=2)
         return self._find_best().experiment()
 
     def best_yaml(self) -> str:

@@ -10,6 +10,7 @@ from typing import Any
 
 from raysim import spec
 from raysim.core.interfaces import DataError
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.files.file_paths import absolute, paths, with_moved_paths
 from raysim.stored.digests import Digests
 from raysim.stored.effects import NO_NUMBER, Effect
@@ -105,6 +106,7 @@ class StoredSweep:
             warnings.warn(
                 "An early release of raysim began this sweep without recording its experiment, so it cannot be checked "
                 "whether this is the same one.",
+                ReproducibilityWarning,
                 stacklevel=2,
             )
         record = self._record()

@@ -26,6 +26,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.files.file_systems import StorageError
 from raysim.files.folder_names import command
 from raysim.files.locks import lock_file
@@ -144,6 +145,7 @@ class Folder:
             warnings.warn(
                 "This disk has no file locks, so raysim cannot keep a second process out of the folder. Do not run "
                 "the same sweep or study twice at once.",
+                InfrastructureWarning,
                 stacklevel=1,
             )
         with contextlib.suppress(OSError):  # the lock holds even if the disk is full
@@ -329,6 +331,7 @@ class Folder:
         except StorageError as error:
             warnings.warn(
                 f"{self.place} refuses {LOG}: {error}. The sweep continues; its files are in {self.path}.",
+                InfrastructureWarning,
                 stacklevel=2,
             )
 
@@ -358,6 +361,7 @@ class Folder:
             except Damaged as error:
                 warnings.warn(
                     f"Line {number} of {self.place}/{LOG} is damaged, so its run will be repeated ({error}).",
+                    InfrastructureWarning,
                     stacklevel=2,
                 )
                 continue

@@ -18,6 +18,7 @@ from raysim.channel.recorded import COMPARED
 from raysim.clock.flight import CLIENT, ROUND, VERSION, ClientTasks, FinishedTasks, Flight
 from raysim.core import streams
 from raysim.core.server import ClockState, Server
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.rows.sent_updates import cosine
 from raysim.engine.table import LazyTable, Table
 
@@ -132,6 +133,7 @@ class Arrivals(Ledger):
             warnings.warn(
                 "This rule calls Arrivals.sum or Arrivals.each twice in a round, so its clients train and send twice. "
                 "Call Arrivals.each once, and combine its rows.",
+                TrainingWarning,
                 stacklevel=3,
             )
 

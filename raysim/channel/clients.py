@@ -57,6 +57,7 @@ from raysim.core.interfaces import Dataset
 from raysim.core.own_code import UNKNOWN_STEP_SIZE
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Deferred, Server, ServerState
+from raysim.core.warning_categories import GpuMemoryWarning, ResultWarning, UnusedFieldWarning
 from raysim.engine.cohort import Cohort
 from raysim.engine.kinds import Kinds
 from raysim.engine.layout import Layout
@@ -392,7 +393,7 @@ class Clients(Ledger):
                 for examples in counted:
                     self.server_computes(examples)
                 return result
-            warnings.warn(NO_ROOM, ResourceWarning, stacklevel=2)
+            warnings.warn(NO_ROOM, GpuMemoryWarning, stacklevel=2)
         return function(self._on_cpu, *values)
 
     @functools.cached_property
@@ -685,6 +686,7 @@ class Clients(Ledger):
                 f"This rule sends rows that clients keep (Clients.{how}) as they are: "
                 f"{type(changing[0]).__name__} in Simulation.uplink does not change them. Use Clients.mean or "
                 "Clients.rows to apply it.",
+                UnusedFieldWarning,
                 stacklevel=3,
             )
 
@@ -775,7 +777,7 @@ class Clients(Ledger):
             step_P: how the round changed the global model.
         """
         if not self._rows_fit:
-            warnings.warn(NO_COSINES, stacklevel=2)
+            warnings.warn(NO_COSINES, ResultWarning, stacklevel=2)
         reports = ask(
             self.fleet, Exchange(compare_with_step, (step_P,), self.plan, "none", measure=True)
         ).reports

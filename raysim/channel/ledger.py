@@ -12,6 +12,7 @@ import numpy as np
 from raysim import old_names
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import Partial
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.skipping import LOSS_STEPS, WHOLE_TRAINING
 from raysim.engine.work import EXAMPLES, Work
 
@@ -159,7 +160,7 @@ class Ledger:
         self._lost_C = lost_C & ~lost_C.all()
         if self._lost_C.any():
             self.note("lost_clients", self._lost_C.sum())
-            warnings.warn(LOST, stacklevel=3)
+            warnings.warn(LOST, TrainingWarning, stacklevel=3)
 
     def measured(self) -> dict[str, float]:
         """Metrics of the round: the weighted mean over the cohort of every report, in float64, and all notes."""

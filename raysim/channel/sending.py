@@ -18,6 +18,7 @@ from raysim.channel.over_senders import OverSenders
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Transform
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import UnusedFieldWarning
 from raysim.engine.cohort import Cohort
 from raysim.engine.table import Table
 
@@ -131,6 +132,7 @@ def warn_of_untouched(transforms: tuple[Transform, ...], what: str) -> None:
         warnings.warn(
             f"{type(changing[0]).__name__} in Simulation.uplink acts on rows as long as the model, so it does not "
             f"change the {what}. Send whole rows, [clients, ..., parameters], or leave uplink out.",
+            UnusedFieldWarning,
             stacklevel=2,
         )
 

@@ -18,6 +18,7 @@ from raysim.channel.server_context import ServerContext
 from raysim.core.interfaces import Dataset, RuleTraits
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.core.traits import trait
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.round_plan import Shards
 
 ALL_ROUNDS = range(1 << 62)
@@ -193,6 +194,7 @@ class Attack(Transform):
             warnings.warn(
                 f"With {type(self).__name__} Byzantine clients know what honest ones send. {type(rule).__name__} does "
                 "not wait for its clients, so they only know the updates that arrive together with theirs.",
+                TrainingWarning,
                 stacklevel=2,
             )
         listed = self.hostile if isinstance(self.hostile, tuple) else ()

@@ -19,6 +19,7 @@ from raysim.channel.exchange import Exchange, Partial, name_of
 from raysim.channel.sending import matters
 from raysim.core.plugin import Plugin
 from raysim.core.server import Server
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.skipping import SKIPPED
 from raysim.engine.table import Table
 from raysim.engine.work import PASSES, Work
@@ -50,15 +51,15 @@ def timed_work(answer: Partial, timed: bool, planned: bool) -> Work:
         if not planned:
             work = answer.work
         elif skipped_4C.any():
-            warnings.warn(NOT_SKIPPED, stacklevel=2)
+            warnings.warn(NOT_SKIPPED, ResultWarning, stacklevel=2)
     if timed and work.uncounted:
-        warnings.warn(work.uncounted, stacklevel=2)
+        warnings.warn(work.uncounted, ResultWarning, stacklevel=2)
     if factor_C is None or not timed:
         return work
     if not planned:
         return replace(work, factor_C=np.nan_to_num(factor_C.astype(float), nan=1.0))
     if (factor_C > 1.01).any():
-        warnings.warn(PLANNED, stacklevel=2)
+        warnings.warn(PLANNED, ResultWarning, stacklevel=2)
     return work
 
 
@@ -78,6 +79,7 @@ def warn_of_free_tensors(exchange: Exchange, sent: Sequence[Tensor], P: int) -> 
             f"The client function {name_of(exchange.function)} gets {numbers:,} numbers through a closure or inside an "
             "object. They are not counted in bits_down, and take no simulated time. Pass tensors as values, as in "
             "clients.mean(function, server.x_P).",
+            ResultWarning,
             stacklevel=2,
         )
 

@@ -26,6 +26,7 @@ from raysim.cli.plotting import (
 )
 from raysim.cli.reading import tables
 from raysim.core.machine.imports import preload
+from raysim.core.warning_categories import UnusedFieldWarning
 from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
@@ -117,7 +118,9 @@ def compare(
         return
     if mode:
         warnings.warn(
-            "--mode has no effect on a study. Give the direction in evaluation.better.", stacklevel=1
+            "--mode has no effect on a study. Give the direction in evaluation.better.",
+            UnusedFieldWarning,
+            stacklevel=1,
         )
     is_paper = str(out).endswith("/")
     file = path if path and is_paper else figure_file(path, study.name)

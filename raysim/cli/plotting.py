@@ -13,6 +13,7 @@ import typer
 from raysim.cli.common import config_error, expand_home, read
 from raysim.cli.files import Out, figure_file, save, target
 from raysim.cli.reading import tables
+from raysim.core.warning_categories import MissingExperimentWarning
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -281,7 +282,7 @@ def _read_without_code(run: str) -> Result:
     from raysim.user_code.import_paths import imports_refused
 
     with warnings.catch_warnings(), imports_refused("is code."):
-        warnings.filterwarnings("ignore", "The result is read without its experiment")
+        warnings.simplefilter("ignore", MissingExperimentWarning)
         return Result.read(run)
 
 

@@ -16,6 +16,7 @@ from raysim.clock.kinds import LONGEST, NEVER, SECOND, Availability, Distributio
 from raysim.core import streams
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.kinds import Kinds
 from raysim.engine.roster import Roster
 from raysim.engine.work import Work
@@ -87,6 +88,7 @@ class ClientTimes:
             warnings.warn(
                 f"{len(absent)} of {len(self.sizes_N)} clients are never available and take part in no round, the "
                 f"first of them client {first}. See Devices.availability.",
+                TrainingWarning,
                 stacklevel=2,
             )
 

@@ -15,6 +15,7 @@ from raysim.clock.kinds import Availability, Distribution, Drawn, Seconds, Secon
 from raysim.core.common.name_hints import hinted
 from raysim.core.plugin import ConfigError, Count, Plugin, Positive, Probability
 from raysim.core.traits import trait
+from raysim.core.warning_categories import DataWarning
 from raysim.engine.machine.global_generators import has_own_code
 from raysim.engine.roster import Roster
 
@@ -194,6 +195,7 @@ class Devices(Plugin):
                     warnings.warn(
                         f"{part} names no client of the data, such as {roster.label(0)}. Its devices go to clients in "
                         "the order of their first rows.",
+                        DataWarning,
                         stacklevel=2,
                     )
                 continue

@@ -12,6 +12,7 @@ from torch import Tensor
 from raysim.channel.encoding import Code, Field
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
+from raysim.core.warning_categories import TrainingWarning
 
 BITS = 16
 TYPES = {"bfloat16": torch.bfloat16, "float16": torch.float16}
@@ -77,4 +78,6 @@ def _warn_of_range(rows_CP: Tensor) -> None:
         what = "only numbers below 6.1e-05, which lose digits or become zero"
     else:
         return
-    warnings.warn(f"A message in float16 has {what}. Use Cast with the format bfloat16.", stacklevel=2)
+    warnings.warn(
+        f"A message in float16 has {what}. Use Cast with the format bfloat16.", TrainingWarning, stacklevel=2
+    )

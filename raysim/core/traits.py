@@ -8,6 +8,8 @@ import typing
 import warnings
 from typing import Any, Literal
 
+from raysim.core.warning_categories import UnusedFieldWarning
+
 Trait = Literal[
     # all parts
     "conflicts_in",
@@ -92,6 +94,7 @@ def trait(part: object, name: Trait, inherited: bool = True) -> Any:
         warnings.warn(
             f"raysim does not call {cls.__name__}.{name}, since its parameters are not (self, {', '.join(wanted)}). "
             "Give it these, or another name if it has another purpose.",
+            UnusedFieldWarning,
             stacklevel=2,
         )
     return default

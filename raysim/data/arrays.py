@@ -15,6 +15,7 @@ from raysim.core.interfaces import Data, Dataset
 from raysim.core.losses import HIDDEN, CrossEntropy, GivenLoss, MarkedCrossEntropy, OwnLoss, SquaredError
 from raysim.core.named import names_of
 from raysim.core.plugin import ConfigError, Count, Opaque
+from raysim.core.warning_categories import DataWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.convert import as_float32, as_numbers, owners_with_names, warn_of_large_targets
@@ -108,6 +109,7 @@ class Arrays(Data):
                 warnings.warn(
                     "Arrays.y_train holds floats that look like one-hot labels, but floats are trained on with the "
                     "squared error. For cross-entropy and accuracy use labels: np.asarray(y).argmax(1).",
+                    DataWarning,
                     stacklevel=2,
                 )
         else:

@@ -16,6 +16,7 @@ import numpy as np
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError, Count
+from raysim.core.warning_categories import DataWarning
 from raysim.data.common.usage import LeftOut, held_out, record_usage
 from raysim.data.tokens import token_folder
 from raysim.data.tokens.token_files import TokenFile
@@ -125,7 +126,9 @@ class Corpus(Data):
         whole = {expanded(path).absolute() for path in _as_sequence(self.path)}
         for folder in whole & records.keys():
             if lacking := records[folder].missing_shards(folder):
-                warnings.warn(f"{lacking[0]} is missing or cut short. Copy {folder} again.", stacklevel=3)
+                warnings.warn(
+                    f"{lacking[0]} is missing or cut short. Copy {folder} again.", DataWarning, stacklevel=3
+                )
         unrecorded = [file for file in files if file.parent not in records]
         if not unrecorded:
             record = records[files[0].parent]

@@ -13,6 +13,7 @@ import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset, Input
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
+from raysim.core.warning_categories import UnusedFieldWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.arrow_columns import as_array
@@ -121,7 +122,11 @@ class HuggingFace(Data):
     def _warn_of_unused(self, cause: str, *fields: str) -> None:
         for name in fields:
             if getattr(self, name):
-                warnings.warn(f"HuggingFace.{name} has no effect {cause}. Leave it out.", stacklevel=3)
+                warnings.warn(
+                    f"HuggingFace.{name} has no effect {cause}. Leave it out.",
+                    UnusedFieldWarning,
+                    stacklevel=3,
+                )
 
     def _load_plain(self, splits: Mapping[str, Any]) -> Dataset:
         rows = self._rows(splits, *self._columns, self.y, self.clients)

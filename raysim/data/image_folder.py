@@ -12,6 +12,7 @@ import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
+from raysim.core.warning_categories import DataWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.examples import RawExamples, TestPart, hold_out, make_dataset
@@ -186,6 +187,7 @@ def _warn_of_unread(skipped: list[Path]) -> None:
         more = f" and {len(unread) - 1:,} more are" if len(unread) > 1 else " is"
         warnings.warn(
             f"{unread[0]}{more} skipped, as ImageFolder does not read that format. Save such images as .png or .jpg.",
+            DataWarning,
             stacklevel=3,
         )
 

@@ -17,6 +17,7 @@ import numpy as np
 from raysim import vision
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
+from raysim.core.warning_categories import DataWarning
 from raysim.data.augment import crop_and_flip
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
@@ -163,6 +164,7 @@ def _images(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
     if (published := vision_files.published_as(train.targets)) not in (None, name):
         warnings.warn(
             f"The files in {data.root} are those of {published}. Use {published} in place of {name}.",
+            DataWarning,
             stacklevel=3,
         )
     raw = [channels_first(np.asarray(part.data)) for part in (train, test)]

@@ -11,6 +11,7 @@ import numpy as np
 
 from raysim.clock.kinds import LONGEST
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import DataWarning
 from raysim.devices.dates import LIKE_A_DATE, as_iso
 from raysim.devices.table_files import column_of, found, numbers_of
 from raysim.devices.units import factor, split
@@ -67,6 +68,7 @@ def _from_numbers(source: Source, moments: Sequence[pd.Series]) -> list[np.ndarr
         warnings.warn(
             f"{source.name}: only one of the columns {moments[0].name!r} and {moments[1].name!r} has a unit, so the "
             "other is read as seconds. Write the unit into both headers.",
+            DataWarning,
             stacklevel=2,
         )
     if not any(units) and moments[0].dtype.kind in "iuf" and first < np.inf:
@@ -116,7 +118,7 @@ def _suspect_dates(source: Source, seconds: Sequence[np.ndarray]) -> None:
             and high - low < 366
         ):
             raise ConfigError(said)
-        warnings.warn(f"{said} They are read as seconds.", stacklevel=2)
+        warnings.warn(f"{said} They are read as seconds.", DataWarning, stacklevel=2)
     elif whole and low >= 19_900_101 and high <= 20_491_231:
         days = pd.to_datetime(
             np.unique(value_m).astype(np.int64).astype(str), format="%Y%m%d", errors="coerce"
@@ -125,6 +127,7 @@ def _suspect_dates(source: Source, seconds: Sequence[np.ndarray]) -> None:
             warnings.warn(
                 f"{source.name}: times such as {low:.0f} look like dates, but are read as seconds. Write dates like "
                 "2026-03-01, or name the columns 'start_s' and 'end_s'.",
+                DataWarning,
                 stacklevel=2,
             )
 

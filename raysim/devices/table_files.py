@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import DataWarning
 from raysim.devices.units import split
 from raysim.files.on_driver import drivers_file
 from raysim.files.tables.names import TOTAL, folded, position_of, warn_of_letter_case
@@ -114,6 +115,7 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> DeviceTable:
     if TOTAL.fullmatch(last := words.words[words.code_n[-1]]):
         warnings.warn(
             f"{source.name}: {last!r} in the last row counts as a device. Delete the row if it holds totals.",
+            DataWarning,
             stacklevel=2,
         )
     client_n, codes = pd.factorize(words.code_n)

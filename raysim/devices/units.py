@@ -10,6 +10,7 @@ import warnings
 from typing import Literal, NamedTuple
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 
 Quantity = Literal["rate", "time", "ratio"]
 
@@ -151,6 +152,7 @@ def factor(header: str, wanted: Quantity) -> float:
         warnings.warn(
             f"Column {header!r} names no unit that raysim knows, so its numbers are read as {base}. Add the unit to "
             f"the header, as in '{header} ({ending})'; known are {EXAMPLES[wanted]}, among others.",
+            DataWarning,
             stacklevel=2,
         )
     return factors.pop() if factors else 1.0

@@ -29,6 +29,7 @@ from raysim.core.optimizer_calls import (
 )
 from raysim.core.own_code import UNKNOWN_STEP_SIZE
 from raysim.core.plugin import ConfigError, Schedule, counts_steps
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.batches import Batches, whole
 from raysim.engine.client_state import ClientState
 from raysim.engine.examples.stored_order import order_keys, steps_before
@@ -486,7 +487,7 @@ class Cohort:
         if (phase.local if phase else local).steps != 0:
             moved = self.round > 0 or all(reports[name].any() for name in optimizer.reported)
             if not moved and local.privacy is None and (text := self._no_progress_reason(training)):
-                warnings.warn(text, stacklevel=2)
+                warnings.warn(text, TrainingWarning, stacklevel=2)
             if self.own:
                 done = self.work.extra[-1] if phase else steps
                 self.own.count_training(done, gradients, skips_C, idle_CK, reports, self.reports)

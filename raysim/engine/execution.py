@@ -20,6 +20,7 @@ from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.core.optimizer_calls import state_width
 from raysim.core.plugin import ConfigError, Count, Plugin
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.forms import FORMS
@@ -253,7 +254,7 @@ def choose_form(
         return "loop"
     if refusal:
         form = FORMS[form].fallback
-        warnings.warn(f"{refusal}: using {form!r}.", stacklevel=2)
+        warnings.warn(f"{refusal}: using {form!r}.", PerformanceWarning, stacklevel=2)
     return form
 
 

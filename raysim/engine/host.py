@@ -25,6 +25,7 @@ from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import GpuMemoryWarning
 from raysim.engine.batches import Batches
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.examples.file_array import CorpusArray, FileArray
@@ -217,7 +218,7 @@ class Host:
         self.rows.expected = ids_C
         if self._must_warn:
             self._must_warn = False
-            warnings.warn(TOO_MUCH_DATA, ResourceWarning, stacklevel=3)
+            warnings.warn(TOO_MUCH_DATA, GpuMemoryWarning, stacklevel=3)
 
     # ---- rows that clients keep ------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from torch import Tensor
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.optimizer_calls import is_users
+from raysim.core.warning_categories import UnusedFieldWarning
 from raysim.engine.client_state import undo_changes
 from raysim.engine.forms.form import Form
 from raysim.engine.skipping import LOSS_STEPS, WHOLE_TRAINING, SkippedWork
@@ -54,7 +55,7 @@ class OwnFunction:
             and isinstance(usual.lr, float)
             and lr not in (usual.lr, usual.optimizer.lr)
         ):
-            warnings.warn(UNUSED_LR.format(type(optimizer).__name__), stacklevel=4)
+            warnings.warn(UNUSED_LR.format(type(optimizer).__name__), UnusedFieldWarning, stacklevel=4)
         return (
             with_client_rows(optimizer, len(self._sizes_C), P, self._common)
             if is_users(optimizer)

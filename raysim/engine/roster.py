@@ -14,6 +14,7 @@ import numpy as np
 
 from raysim.core.named import ListsClients
 from raysim.core.plugin import ConfigError, Plugin, field_types, shown
+from raysim.core.warning_categories import DataWarning
 from raysim.files.tables.names import folded, tidy
 
 T = TypeVar("T")
@@ -82,6 +83,7 @@ class Roster:
         if row_N is None and len(values) == clients:
             warnings.warn(
                 f"{where} names no client, such as {self.label(0)}. Its values go to clients in their order.",
+                DataWarning,
                 stacklevel=2,
             )
             row_N = np.flatnonzero(self.trains_M)
@@ -161,6 +163,7 @@ class Roster:
             warnings.warn(
                 f"{where} has {other}, which is the number of client {self.label(other)} and the name of another. It "
                 f"counts as the number. Give names as text, such as {str(other)!r}.",
+                DataWarning,
                 stacklevel=2,
             )
 

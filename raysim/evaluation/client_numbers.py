@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION, EvalResults
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.metric import Metric, outputs_for
@@ -119,6 +120,7 @@ def tell_undefined(numbers: Iterable[ClientNumbers]) -> None:
             warnings.warn(
                 f"{each.column} is undefined for {without} of {int(has_C.sum())} clients (their examples are of one "
                 "class, or too few), which its means leave out.",
+                ResultWarning,
                 stacklevel=2,
             )
 

@@ -12,6 +12,7 @@ import torch
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.examples.computed_order import AnyOrder
 from raysim.engine.examples.file_array import LazyArray
 from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
@@ -163,5 +164,6 @@ def _check_few(part: str, held_C: Sequence[int] | np.ndarray) -> None:
         warnings.warn(
             f"{without} of {len(held_C)} clients have too few examples to hold one out; Evaluation.{field} measures "
             "the others.",
+            ResultWarning,
             stacklevel=2,
         )

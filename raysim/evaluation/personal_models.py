@@ -11,6 +11,7 @@ from torch import Tensor
 
 from raysim.core.server import Server, ServerState
 from raysim.core.traits import trait
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.batches import whole
 from raysim.engine.cohort import Cohort
 from raysim.engine.rows.personal_layers import whole_model
@@ -64,7 +65,7 @@ def whole_models(cohort: Cohort, model: str, rule: Rule, server: Server) -> Tens
         server = server.at(model_of_kind(server.x_P, server, cohort.kind))
     x = rule.personal_models(cohort, server) if model == "own" else cohort.train(server.x_P)
     if model == "own" and cohort.statistics and _lack_statistics(cohort, x, rule, server):
-        warnings.warn(NO_STATISTICS.format(type(rule).__name__), stacklevel=2)
+        warnings.warn(NO_STATISTICS.format(type(rule).__name__), ResultWarning, stacklevel=2)
     return cohort.layout.whole(x, cohort.state)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.own.returned import MOST, number
 
 WHERE = "The function in Evaluation.function"
@@ -27,7 +28,11 @@ def numbers_of(returned: Any) -> dict[str, float]:
         word = re.sub(r"\W+", "_", str(name)).strip("_")
         value = number(given)
         if value is None:
-            warnings.warn(f"{WHERE} returns {name!r}, which is no number and gets no column.", stacklevel=2)
+            warnings.warn(
+                f"{WHERE} returns {name!r}, which is no number and gets no column.",
+                ResultWarning,
+                stacklevel=2,
+            )
         elif not word or word in numbers:
             raise ConfigError(f"{WHERE} returns {name!r}, which gives no column of its own. Rename it.")
         else:

@@ -16,6 +16,7 @@ from raysim.core.callable_parts import part_class_for
 from raysim.core.local import Local
 from raysim.core.own_code import OwnEvaluation, OwnTraining
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import TrainingWarning
 from raysim.data import Loaders
 from raysim.engine.machine import global_generators
 from raysim.engine.own import passes
@@ -258,6 +259,7 @@ def _warn_of_other_weight(reply: Reply, node: _Node) -> None:
         warnings.warn(
             f"The ClientApp replies with another {WEIGHT!r} than the client's entry in sizes, or than in its first "
             "reply. That first number stays its weight.",
+            TrainingWarning,
             stacklevel=2,
         )
 

@@ -11,6 +11,7 @@ import torch
 from torch import nn
 
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.own import passes
 from raysim.engine.own.returned_weights import load
 
@@ -76,7 +77,9 @@ def evaluate(client: Any, model: nn.Module, config: Mapping[str, Any] | None = N
     """
     name, (loss, examples, metrics) = _call(client, "evaluate", "loss", model, config)
     if examples == 0:  # NumPyClient's own method returns a loss of 0 on no examples
-        warnings.warn(f"{name} has measured no examples, so its loss is left out.", stacklevel=2)
+        warnings.warn(
+            f"{name} has measured no examples, so its loss is left out.", ResultWarning, stacklevel=2
+        )
         return {}
     others = {key: value for key, value in (metrics or {}).items() if key != "loss"}
     return {"loss": loss, **others}

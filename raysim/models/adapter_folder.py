@@ -20,6 +20,7 @@ from torch import nn
 
 from raysim.core import streams
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ResultWarning
 from raysim.files.staging import staged_folder
 from raysim.models import pretrained
 from raysim.models.lora import A, B, LoRA, adapted_layers, is_transposed, remove_adapter
@@ -126,6 +127,7 @@ def _not_reloadable(base: nn.Module, rebuild: Callable[[], nn.Module | None]) ->
         warnings.warn(
             f"The checkpoint {part.name_or_path!r} cannot be read, so the adapters were not tried on it. The "
             "network's heads are saved with them; other frozen layers that it lacks are not.",
+            ResultWarning,
             stacklevel=2,
         )
     return names + pretrained.heads(base)

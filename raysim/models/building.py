@@ -17,6 +17,7 @@ from raysim.core.common.unread import why_unread
 from raysim.core.interfaces import Dataset, Model
 from raysim.core.losses import Standardized
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 from raysim.engine.machine import memory
 from raysim.engine.machine.network_size import Size, counted_first
 from raysim.network.copying import copy_network, deep_copy
@@ -147,6 +148,7 @@ def _warn_of_other_encoding(module: nn.Module, notes: Mapping[str, Any]) -> None
             "differently: by another mean, standard deviation, categories or position. So the network does not start "
             "with the predictions that it ended with. To keep them, encode both tables alike and pass them as arrays; "
             "the first result's data_notes have its encoding.",
+            DataWarning,
             stacklevel=2,
         )
 

@@ -16,6 +16,7 @@ from raysim.core.interfaces import Dataset, Model
 from raysim.core.kinds import ModelWithKinds
 from raysim.core.machine.torch_internals import Norm
 from raysim.core.plugin import BelowOne, ConfigError, Count, Positive
+from raysim.core.warning_categories import TrainingWarning
 from raysim.models.building import has_unit
 from raysim.models.custom import AnyModel
 from raysim.models.pretrained import not_in_checkpoints
@@ -119,6 +120,7 @@ def _warn_of_frozen(module: nn.Module, new: list[str]) -> None:
         warnings.warn(
             f"The network's checkpoint does not give the weights {listed}, and LoRA freezes them. If they are new and "
             "random, like a new head, add them to LoRA.trained. Result.save writes them with the adapters in any case.",
+            TrainingWarning,
             stacklevel=2,
         )
 

@@ -12,6 +12,7 @@ from pydantic import Field
 from raysim.core.interfaces import Dataset
 from raysim.core.losses import SquaredError, name_of
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 
 MOST_LAYERS = 1000
 Layers = Annotated[int, Field(ge=1, le=MOST_LAYERS)]
@@ -91,6 +92,7 @@ def _warn_of_labels(data: Dataset) -> None:
         warnings.warn(
             f"The targets are floats that look like labels (0, 1, ... {len(classes) - 1}), but floats are "
             "trained on with the squared error. For cross-entropy and accuracy use integers: np.asarray(y, np.int64).",
+            DataWarning,
             stacklevel=2,
         )
 

@@ -14,6 +14,7 @@ from torch import Tensor, nn
 from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ResultWarning
 from raysim.files.staging import staged_file
 from raysim.network.checks.errors import first_line
 from raysim.network.copying import deep_copy
@@ -210,5 +211,7 @@ def _agree_on_one(module: nn.Module, program: Program, one: Inputs, name: str) -
     try:
         return agree(wanted, flat(program(one)), tolerance(module))
     except Exception as error:  # the reader may raise anything
-        warnings.warn(f"{name} needs two examples or more; one gives {first_line(error)}.", stacklevel=2)
+        warnings.warn(
+            f"{name} needs two examples or more; one gives {first_line(error)}.", ResultWarning, stacklevel=2
+        )
         return True

@@ -10,6 +10,7 @@ from torch import nn
 from torch.overrides import TorchFunctionMode
 
 from raysim.core.machine.torch_internals import DropoutNd, Norm
+from raysim.core.warning_categories import TrainingWarning
 
 
 def held_layers(module: nn.Module) -> list[nn.Module]:
@@ -88,6 +89,7 @@ def warn_of_evaluation_mode(module: nn.Module, trained: Collection[str], shown: 
                     f"The model{f' has a part {prefix!r} that' if prefix else ''} is in evaluation mode, so its layer "
                     f"'{name}' {effect} while clients train. Call .train() on the network first. To keep such layers "
                     "frozen without this warning, call .eval() on each of them after that.",
+                    TrainingWarning,
                     stacklevel=4,
                 )
                 return

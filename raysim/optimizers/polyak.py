@@ -15,6 +15,7 @@ from raysim.core.common.norms import rescaled
 from raysim.core.interfaces import Optimizer, Rows
 from raysim.core.optimizer import StepLoss
 from raysim.core.plugin import Positive, Rate, Schedule, shown
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.training.arithmetic import add
 from raysim.experiment import Experiment
 from raysim.optimizers.armijo import SMALL, no_loss, too_small
@@ -103,5 +104,6 @@ class PolyakStep(Optimizer):
             "PolyakStep: the loss of all clients that were trained together, with what the rule adds to it, is "
             f"below PolyakStep.minimum={shown(self.minimum)}, so none of them moves. Set minimum to the smallest "
             "value that the loss can have.",
+            TrainingWarning,
             stacklevel=3,
         )

@@ -146,7 +146,7 @@ class _RunTimer:
     def _time_run_in_folder(self) -> float:
         with (
             tempfile.TemporaryDirectory() as folder,
-            open_loggers("plan", {}, None, warnings.warn) as loggers,
+            open_loggers("plan", {}, None) as loggers,
         ):
             begin = self._clock()
             run_in_folder(Runner(), self._one_round, Path(folder, "run"), loggers)

@@ -20,6 +20,7 @@ from raysim.core import streams
 from raysim.core.interfaces import RuleTraits
 from raysim.core.plugin import ConfigError, NonNegative, Positive
 from raysim.core.traits import trait
+from raysim.core.warning_categories import PrivacyWarning, UnusedFieldWarning
 from raysim.privacy import accounting
 from raysim.privacy.clip import AdaptiveClip, Clip, Clipping
 
@@ -275,7 +276,7 @@ class GaussianMechanism(Privacy):
             and spent
             and spent == replace(self, accountant="rdp").spent(context.state)
         ):
-            warnings.warn(NO_PLD, stacklevel=2)
+            warnings.warn(NO_PLD, UnusedFieldWarning, stacklevel=2)
 
     def _spend(self, context: ServerContext) -> None:
         sigma = self.sigma(context.rows)
@@ -292,7 +293,7 @@ class GaussianMechanism(Privacy):
             sigma = self.sigma(context.rows, fixed_sample=True)
             accounting.spend_hidden(context.state, sigma, context.number, context.total)
             if adds:
-                warnings.warn(DISPLACES, stacklevel=2)
+                warnings.warn(DISPLACES, PrivacyWarning, stacklevel=2)
         else:
             heard_C = begun_C if self.at == "client" else context.ids_C
             accounting.spend(context.state, sigma, heard_C, context.total)
@@ -313,7 +314,7 @@ class GaussianMechanism(Privacy):
         """Warn once per run, even if it is resumed."""
         if "warned" not in context.state:
             context.state["warned"] = torch.tensor(True)
-            warnings.warn(MISSING, UserWarning, stacklevel=2)
+            warnings.warn(MISSING, PrivacyWarning, stacklevel=2)
 
 
 def _count(context: ServerContext, name: str) -> int:

@@ -9,6 +9,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from raysim.core.warning_categories import GpuMemoryWarning, PerformanceWarning, WarningRecord
+
 if TYPE_CHECKING:
     from raysim.report.ended_run import EndedRun
 
@@ -48,10 +50,23 @@ class Waiting(Event):
 
 @dataclass(frozen=True, eq=False)
 class Warned(Event):
-    """A warning."""
+    """A warning. ``category`` is the name of its class, such as "DataWarning"."""
 
     kind: ClassVar[str] = "warning"
     text: str
+    category: str = "UserWarning"
+
+    @classmethod
+    def of(cls, text: str, category: type[Warning]) -> Warned:
+        """Return the event for a warning of this class."""
+        if category is GpuMemoryWarning:  # a run shows it, but Python would hide a ResourceWarning
+            category = PerformanceWarning
+        return cls(*WarningRecord.of(text, category))
+
+    @property
+    def record(self) -> WarningRecord:
+        """The warning as a record, whose method ``warn`` issues it."""
+        return WarningRecord(self.text, self.category)
 
 
 @dataclass(frozen=True, eq=False)

@@ -14,6 +14,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
 from raysim.core.common.metric_names import USUAL
+from raysim.core.warning_categories import TrainingWarning, WarningRecord
 from raysim.report.events import (
     Evaluated,
     Event,
@@ -68,7 +69,7 @@ class RunProgress(Listener):
     def on_event(self, event: Event, run: Any = None) -> None:
         """Show an event, if an update is due."""
         if isinstance(event, Warned):
-            self._warn(event.text)
+            self._warn(event.record)
         elif isinstance(event, (RoundDone, Evaluated)):
             self._measure(event)
         elif self.shown and isinstance(event, Ready):
@@ -95,7 +96,7 @@ class RunProgress(Listener):
         elif self.shown is None and result.status == "diverged":
             from raysim.report.tables import advice
 
-            warnings.warn(advice(result), stacklevel=_levels_in_raysim())
+            warnings.warn(advice(result), TrainingWarning, stacklevel=_levels_in_raysim())
 
     def on_error(self, error: BaseException, run: Any = None) -> None:
         """Stop the bar."""
@@ -154,14 +155,14 @@ class RunProgress(Listener):
         if self._bar is not None:
             self._bar.begin(round)
 
-    def _warn(self, text: str) -> None:
-        if text in self._warned:
+    def _warn(self, record: WarningRecord) -> None:
+        if record.text in self._warned:
             return
-        self._warned.add(text)
-        if self.shown:
-            self._print(f"warning: {text}", style="yellow")
-        else:
-            warnings.warn(text, stacklevel=3)
+        self._warned.add(record.text)
+        if not self.shown:
+            record.warn(stacklevel=3)
+        elif record.passes_filters():
+            self._print(f"warning: {record.text}", style="yellow")
 
     def _print(self, text: str, style: str | None = None) -> None:
         """Print a line above the bar, unwrapped: terminals wrap lines themselves, and log files need no wrapping."""

@@ -15,6 +15,7 @@ from raysim.channel.clients import Clients
 from raysim.channel.exchange import require_gatherable
 from raysim.core.plugin import NonNegative, Positive
 from raysim.core.server import Server
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.cohort import Cohort
 from raysim.engine.table import Table
 from raysim.engine.terms import proximal
@@ -79,7 +80,7 @@ class FedAMP(Rule):
         xi_CM = most * (-distance_CM.square() / self.sigma).exp()
         total_C1 = xi_CM.sum(1, keepdim=True)  # with the term j = i, which cancels
         if total_C1.max() - most > 1 and distance_CM.max() > 0:
-            warnings.warn(OVERSHOOTS, stacklevel=2)
+            warnings.warn(OVERSHOOTS, TrainingWarning, stacklevel=2)
         return (xi_CM @ all_MP.double() + (1 - total_C1) * own_CP).float()
 
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:

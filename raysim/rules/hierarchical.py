@@ -21,6 +21,7 @@ from raysim.core.machine import vectors
 from raysim.core.named import with_labels
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
 from raysim.core.server import Server
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.cohort import Cohort
 from raysim.engine.table import Table
 from raysim.engine.training.local_training import weighted_sum
@@ -164,7 +165,7 @@ class Hierarchical(Rule):
         texts = self.uplink.cautions(shapes) if self.uplink else []
         texts += contraction("Hierarchical.downlink", self.downlink, shapes) if self.downlink else []
         for text in texts:
-            warnings.warn(text, stacklevel=2)
+            warnings.warn(text, TrainingWarning, stacklevel=2)
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' models after local training from that of their group."""

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from raysim.core.interfaces import Dataset
 from raysim.core.machine import vectors
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.fused.cache import is_filled
 from raysim.engine.machine.allocator import give_back, reusing_memory
 from raysim.engine.machine.gpu_memory import emptying_cache
@@ -199,7 +200,7 @@ class Conductor:
         if round := self.coordinator.server.round:
             is_audit = isinstance(changed, NeedsPlainCopies)
             text = AUDITED.format(round) if is_audit else LATE.format(changed.name, round + 1)
-            self._log.on_event(Warned(text))
+            self._log.on_event(Warned.of(text, PerformanceWarning))
         self.close()
         self._gave_up = True
         # Its actors have ended, unless they wait for another run.

@@ -30,6 +30,7 @@ from raysim.core.machine import vectors
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Deferred, Server, copy_server
+from raysim.core.warning_categories import InfrastructureWarning, TrainingWarning
 from raysim.engine.layout import Layout
 from raysim.engine.machine import global_generators
 from raysim.engine.round_plan import RoundPlan
@@ -216,7 +217,7 @@ class Coordinator:
                         self.fleet.save_rows(backup)
                 return self._run_round(backup)
             except NoMoreRounds as error:
-                self.tell(Warned(str(error)))
+                self.tell(Warned.of(str(error), TrainingWarning))
                 self.ending.reason = str(error)
             except HostLost as error:
                 if self._has_trained:
@@ -481,7 +482,7 @@ class Coordinator:
             if self.server.round and not self.keeps_rows and not self.fleet.keeps_rows:
                 self._checkpoint()  # the server has all of the run's state
             raise error
-        self.tell(Warned(f"{error} Round {self.server.round} is repeated."))
+        self.tell(Warned.of(f"{error} Round {self.server.round} is repeated.", InfrastructureWarning))
         if self.keeps_rows:
             self.restore()
 
@@ -490,7 +491,7 @@ class Coordinator:
         self._rollbacks += 1
         if self._rollbacks > RETRIES or isinstance(error, NoHosts):
             raise error
-        self.tell(Warned(f"{error} Returning to the last checkpoint."))
+        self.tell(Warned.of(f"{error} Returning to the last checkpoint.", InfrastructureWarning))
         self.restore()
 
     def _undo_rows(self, backup: Path | None) -> None:

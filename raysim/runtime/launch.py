@@ -16,6 +16,7 @@ from raysim.core.common.name_hints import hinted
 from raysim.core.interfaces import DataError
 from raysim.core.placement import IN_JOB, IN_WORKER, Placement
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.rows.personal_layers import whole_model
 from raysim.experiment_file import read_file
@@ -313,4 +314,6 @@ def _save_figures(result: Result) -> None:
     try:
         result.save_figures()
     except OSError as error:
-        warnings.warn(f"The figures cannot be written to {result.folder}: {error}.", stacklevel=4)
+        warnings.warn(
+            f"The figures cannot be written to {result.folder}: {error}.", InfrastructureWarning, stacklevel=4
+        )

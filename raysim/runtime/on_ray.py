@@ -22,6 +22,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, Place
 
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.files.file_systems import reason
 from raysim.report.events import Event, Saved, Waiting, Warned
 from raysim.runtime.actors import actor_pool, waiting_actors
@@ -135,7 +136,9 @@ class _Follower:
         if self.stopping or self.losses > RETRIES:
             raise CoordinatorLost(f"{what} {checkpoint.resume_advice(self.place)}") from None
         self.again |= self.place is not None and storage.content(self.place, STATUS) is not None
-        self.watch(Warned(f"{what} Another one continues from the last checkpoint."))
+        self.watch(
+            Warned.of(f"{what} Another one continues from the last checkpoint.", InfrastructureWarning)
+        )
 
     def _await_start(self, started: Started) -> None:
         """Wait until the actor answers, which takes long on a busy machine, or if it needs a new node."""

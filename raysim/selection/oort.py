@@ -13,6 +13,7 @@ from pydantic import Field
 
 from raysim.clock.kinds import Seconds
 from raysim.core.plugin import Count, NonNegative, Probability
+from raysim.core.warning_categories import TrainingWarning
 from raysim.selection.pool import Pool
 from raysim.selection.selection import Selection
 
@@ -119,7 +120,7 @@ class Oort(Selection):
             state["step"] = self.seconds or float(np.median(pool.seconds_N[ids_C]))
         counted = ids_C[~pool.late_N[ids_C]]
         if len(counted) and np.isnan(pool.loss_N[counted]).all():
-            warnings.warn(NO_LOSSES, stacklevel=2)
+            warnings.warn(NO_LOSSES, TrainingWarning, stacklevel=2)
         state["utility"] = state.get("utility", 0.0) + math.fsum(_utility(pool, counted))
         if pool.round % self.window == 0:
             state["steps"] = state.get("steps", 1) + (state.get("before", 0.0) > state["utility"])

@@ -13,6 +13,7 @@ from torch import Tensor
 from raysim.clock.kinds import SECOND
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import PrivacyWarning
 from raysim.selection import history
 from raysim.selection.chosen import Roll, numbers_of, require_available
 from raysim.selection.reach import Reach, by_weight
@@ -158,7 +159,7 @@ class Pool:
         if self._private == "examples":
             raise ConfigError(UNPROTECTED)
         if self._private:
-            warnings.warn(UNCOVERED, stacklevel=2)
+            warnings.warn(UNCOVERED, PrivacyWarning, stacklevel=2)
 
     # ---- drawing and asking ----------------------------------------------------------------------------------
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from raysim.core.machine import portable
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.files import installed
 from raysim.files.file_paths import matching_paths
 from raysim.service import job_kinds
@@ -120,7 +121,7 @@ def _holds_results(folder: Path) -> bool:
 
 
 def _leave_out(path: Path, why: str) -> None:
-    warnings.warn(f"--code does not upload {path}: {why}", stacklevel=1)
+    warnings.warn(f"--code does not upload {path}: {why}", InfrastructureWarning, stacklevel=1)
 
 
 def warn_of_missing(paths: Sequence[str], code: Path) -> None:

@@ -26,6 +26,7 @@ from typing import Any, TypeVar
 from raysim import old_names
 from raysim.core.common.usual_names import FIELDS
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, fields_of, shown
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.spec.dotted_paths import Edit, merge_changes, override
 from raysim.spec.fields import plugins_in
 from raysim.spec.registry import look_up, suggestion
@@ -94,6 +95,7 @@ def build_experiment(cls: type[P], text: str, tree: dict[str, Any], name: str) -
         warnings.warn(
             f"The code of {part.where}, {part.path} in {file}, differs from the one that this experiment was stored "
             "with, or Python's version does. The results may differ too.",
+            ReproducibilityWarning,
             stacklevel=2,
         )
     return experiment

@@ -32,6 +32,7 @@ from raysim.core.common import plain_values
 from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.engine.rows.row_store import Kept, RowStore
 from raysim.files.file_systems import StorageError, reason
 from raysim.files.folder_names import command
@@ -219,7 +220,11 @@ def upload(last: Checkpoint, target: storage.Upload, earlier: Checkpoint | None,
     try:
         _delete_old(remote, last.manifest, keep)
     except StorageError as error:
-        warnings.warn(f"Old checkpoints at {remote.url} cannot be deleted: {error}.", stacklevel=2)
+        warnings.warn(
+            f"Old checkpoints at {remote.url} cannot be deleted: {error}.",
+            InfrastructureWarning,
+            stacklevel=2,
+        )
 
 
 def _delete_old(root: storage.Folder, newest: dict[str, Any], keep: Keep) -> None:

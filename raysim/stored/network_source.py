@@ -19,6 +19,7 @@ from torch import nn
 from raysim.core.interfaces import DataError, Dataset, Model
 from raysim.core.plugin import ConfigError
 from raysim.core.traits import trait
+from raysim.core.warning_categories import ResultWarning
 from raysim.data import Text
 from raysim.data.common import loading
 from raysim.engine.kinds import Kinds
@@ -157,6 +158,7 @@ class NetworkSource:
                 f"The network now begins with other weights than in the run in {self._place}. Those that were not "
                 f"trained ({frozen[0]!r} first) are not stored, so it may predict differently. Restore the files that "
                 "they come from.",
+                ResultWarning,
                 stacklevel=5,
             )
 

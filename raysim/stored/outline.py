@@ -16,6 +16,7 @@ import numpy as np
 from raysim.core import streams
 from raysim.core.interfaces import Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, SquaredError, Standardized
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.client_names import client_names, roster_of
 from raysim.evaluation.held_out import UNSEEN, who_trains
@@ -88,6 +89,7 @@ def read_outline(place: Path | str) -> Outline | None:
     except manifest.Damaged:
         warnings.warn(
             f"{place}/{OUTLINE} is not what the run wrote, and is ignored. Restore it from a copy.",
+            InfrastructureWarning,
             stacklevel=2,
         )
         return None

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.warning_categories import InfrastructureWarning, ResultWarning
 from raysim.files.folder_names import command
 from raysim.stored import checkpoint, manifest, storage
 from raysim.stored.manifest import (
@@ -125,6 +126,7 @@ def read_data_notes(place: Path | str) -> dict[str, Any]:
     except (Damaged, KeyError):
         warnings.warn(
             f"{place}/{NOTES} is not what the run wrote, and is ignored. Restore it from a copy.",
+            InfrastructureWarning,
             stacklevel=3,
         )
         return {}
@@ -179,6 +181,7 @@ def read_clients(place: Path | str, last: int | None = None, rows: int = 0) -> l
         warnings.warn(
             f"{place}/{CLIENTS} is not what the run wrote ({error}). The results by client so far are lost, unless you "
             "restore the file from a copy first.",
+            InfrastructureWarning,
             stacklevel=2,
         )
         return []
@@ -277,6 +280,7 @@ def read_last(place: Path | str, status: Mapping[str, Any]) -> tuple[dict[str, A
         warnings.warn(
             f"The run in {place} {status['status']} after round {status['round']}, but the last checkpoint there is "
             f"that of round {server.round}: the result has the model of that round.",
+            ResultWarning,
             stacklevel=4,
         )
     return last.manifest, server

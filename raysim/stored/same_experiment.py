@@ -14,6 +14,7 @@ from typing import Any
 from torch import nn
 
 from raysim.core.plugin import ConfigError, DataError, shown
+from raysim.core.warning_categories import MissingExperimentWarning, ResultWarning
 from raysim.files.folder_names import command
 from raysim.simulation import Simulation
 from raysim.stopping import Stop, written as plain_rules
@@ -89,7 +90,9 @@ def recorded_simulation(
         if recorded is not None:
             require_unchanged(place, recorded)
     except (ConfigError, DataError) as error:
-        warnings.warn(f"The result is read without its experiment. {error}", stacklevel=3)
+        warnings.warn(
+            f"The result is read without its experiment. {error}", MissingExperimentWarning, stacklevel=3
+        )
         return None
     return recorded
 
@@ -215,5 +218,6 @@ def _require_network(place: Path | str, network: nn.Module) -> None:
         warnings.warn(
             f"{len(frozen)} parameters were frozen in the run ({frozen[0]!r} first). Their values are taken from the "
             "given network.",
+            ResultWarning,
             stacklevel=3,
         )

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.files import file_systems
 from raysim.files.file_systems import EXTRAS, StorageError, advice, open_file_system, with_retries
 from raysim.files.folder_names import expanded
@@ -394,6 +395,7 @@ class Upload:
                 warnings.warn(
                     f"{self.storage.url} refuses {name}: {error}. The run continues; its files are in {self.path} on "
                     f"{os.uname().nodename}.",
+                    InfrastructureWarning,
                     stacklevel=2,
                 )
         else:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.simulation import Simulation
 from raysim.stored import reading, storage
 from raysim.study import budgets, run_folders, validation
@@ -107,6 +108,7 @@ def warn_of_faults(what: str, faults: Iterable[str]) -> None:
         warnings.warn(
             f"The {what} goes on as it was begun, in the way of an earlier release of raysim: {'; '.join(faults)}. "
             "Its results may be wrong. Compute them again with --fresh (in Python: fresh=True).",
+            ReproducibilityWarning,
             stacklevel=1,  # one place, so that a job that is read and then resumed warns once
         )
 
@@ -121,5 +123,6 @@ def warn_of_verdict(
         warnings.warn(
             f"An earlier release of raysim ran the study in {root}. Its runs are kept, but its verdict is corrected: "
             f"{'; '.join(reasons)}.",
+            ReproducibilityWarning,
             stacklevel=1,
         )

@@ -13,6 +13,7 @@ from typing import Any
 
 from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError, Plugin
+from raysim.core.warning_categories import ResultWarning
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import LISTS, Edit
 
@@ -187,4 +188,4 @@ def first_of_each_kind(overwrites: Collection[Overwrite]) -> list[Overwrite]:
 def warn_of_overwrites(overwrites: Collection[Overwrite]) -> None:
     """Warn that some cells are not what their labels say."""
     for each in first_of_each_kind(overwrites):
-        warnings.warn(f"{each.describe()} {each.advise()}", stacklevel=1)
+        warnings.warn(f"{each.describe()} {each.advise()}", ResultWarning, stacklevel=1)

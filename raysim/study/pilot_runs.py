@@ -12,6 +12,7 @@ from raysim import spec
 from raysim.core.kinds import ModelWithKinds
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import TrainingWarning
 from raysim.privacy import GaussianMechanism
 from raysim.report import judging
 from raysim.report.judging import Row
@@ -50,6 +51,7 @@ def rounds_within_budget(
         warnings.warn(
             f"Noise and schedules stay planned for {experiment.rounds:,} rounds, since a pilot run could not find the "
             f"rounds within the budget. {type(error).__name__}: {error}",
+            TrainingWarning,
             stacklevel=2,
         )
         return experiment.rounds

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ResultWarning
 from raysim.report.tables import Runs
 from raysim.report.units import count_text
 from raysim.runtime.earlier.reused_runs import is_up_to_release_7
@@ -105,6 +106,7 @@ def _check_conditions(settings: StudySettings, stored: Path | str | None) -> Non
         warnings.warn(
             f"The study in {stored} goes on as it was begun, but its comparison is wrong. {finding} "
             f"{erased.advise()} Then compute it again with --fresh (in Python: fresh=True).",
+            ResultWarning,
             stacklevel=1,
         )
     else:

@@ -12,6 +12,7 @@ from typing import Any
 import pandas as pd
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.files.folder_names import command
 from raysim.report.headline import is_personal, metrics_table
 from raysim.runtime.earlier.reused_runs import (
@@ -150,6 +151,7 @@ def read_ended_run(
     except ConfigError:
         warnings.warn(
             "The data files have changed since the study ran. For new results, run it with fresh=True.",
+            ReproducibilityWarning,
             stacklevel=3,
         )
     return metrics_table(reading.read_metrics(place), is_personal(simulation))

@@ -13,6 +13,7 @@ from typing import Any
 import pandas as pd
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ResultWarning
 from raysim.report.headline import caution, intended_column
 from raysim.runtime.folder.resuming import FingerprintCache
 from raysim.runtime.jobs.hardware import ManyRuns
@@ -44,7 +45,7 @@ def run_plan(
     with (
         like_ctrl_c(),
         each_warning_once(),
-        open_loggers(name, configuration, root, warnings.warn, fresh=fresh) as loggers,
+        open_loggers(name, configuration, root, fresh=fresh) as loggers,
     ):
         job = _StudyJob(plan, root, loggers, tell)
         try:
@@ -109,7 +110,7 @@ def _warn_of_global_model(plan: StudyPlan) -> None:
     if any(panel.metric is None for panel in plan.settings.panels):
         cautions.append(caution("The study", intended_column("loss", experiments), experiments))
     for text in filter(None, cautions):
-        warnings.warn(text, stacklevel=2)
+        warnings.warn(text, ResultWarning, stacklevel=2)
 
 
 def _prepare_folder(plan: StudyPlan, root: Path | str | None, fresh: bool) -> None:

@@ -12,12 +12,12 @@ from pandas import DataFrame
 
 from raysim.core.plugin import ConfigError
 from raysim.core.traits import trait
+from raysim.core.warning_categories import NoGuaranteeWarning, SwitchedOffWarning
 from raysim.privacy import GaussianMechanism
 from raysim.report.columns import known_column
 from raysim.report.headline import intended_column, validates
 from raysim.report.judging import deciding_rows, rows_of
 from raysim.report.units import Mode, direction_over_rounds
-from raysim.runtime.privacy.guarantee import NO_GUARANTEE
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
 
@@ -117,8 +117,8 @@ def without_trial_warnings() -> Iterator[None]:
     make other fields unused, although the experiment still needs them.
     """
     with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", NO_GUARANTEE)
-        warnings.filterwarnings("ignore", r".*, which has no effect: [\w.]+ is 0\. ")
+        warnings.simplefilter("ignore", NoGuaranteeWarning)
+        warnings.simplefilter("ignore", SwitchedOffWarning)
         yield
 
 

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from raysim.core.plugin import ConfigError, DataError, shown
+from raysim.core.warning_categories import DataWarning
 from raysim.files.file_paths import are_paths_ruled, existing, matching_paths, whole
 from raysim.files.tables.dialect import ABOVE, SEPARATORS, Record, filled_positions
 from raysim.files.tables.names import folded
@@ -109,6 +110,7 @@ def _without_counts(records: list[Record], path: str) -> list[Record]:
         warnings.warn(
             f"Graph.edges: {path}, line {records[0][0]}, is read as an edge. If it counts the nodes and edges, begin "
             "it with #.",
+            DataWarning,
             stacklevel=5,
         )
     return records

@@ -10,6 +10,7 @@ from typing import Any
 
 from raysim import old_names
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import DataWarning
 
 __getattr__ = old_names.names(__name__)
 
@@ -46,6 +47,7 @@ def edges_of(given: Any) -> Edges:
         warnings.warn(
             "Graph.edges has weights, which are not used: neighbours get Metropolis weights. For weights of your own "
             "use ExplicitMixing. If they are neighbours, put a colon after the first node of each line.",
+            DataWarning,
             stacklevel=4,
         )
     edges = tuple((_node(row[0]), _node(row[1])) for row in rows)

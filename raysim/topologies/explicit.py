@@ -12,6 +12,7 @@ from scipy.sparse import csr_array, issparse
 
 from raysim.core.interfaces import Topology
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import DataWarning
 from raysim.topologies.weights import read_only
 
 TOLERANCE = 1e-6
@@ -93,6 +94,7 @@ def _warn_of_labels(matrix: Any) -> None:
         warnings.warn(
             "ExplicitMixing.matrix has names in its index, but its rows and columns go to the clients in their order. "
             "With their names in that order, write matrix.loc[names, names].to_numpy().",
+            DataWarning,
             stacklevel=4,
         )
 

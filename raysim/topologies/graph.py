@@ -16,6 +16,7 @@ from scipy.sparse import csr_array
 from raysim.core.interfaces import Topology
 from raysim.core.named import ClientNames
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import DataWarning
 from raysim.files.tables.names import natural_order
 from raysim.topologies.edge_files import edges_in_file
 from raysim.topologies.edge_lists import Node, edges_of
@@ -105,6 +106,7 @@ class Graph(Topology):
         warnings.warn(
             f"Graph.edges names no client, such as {roster.label(0)}. Its sorted nodes go to the clients in their "
             "order.",
+            DataWarning,
             stacklevel=2,
         )
         return self
@@ -136,5 +138,6 @@ def _warn_of_order(roster: ClientNames) -> None:
         warnings.warn(
             f"Node {node} of Graph.edges is client {names[node]!r}, since numbered nodes follow the order of the "
             "clients. If that is wrong, give the nodes the clients' names.",
+            DataWarning,
             stacklevel=3,
         )

@@ -22,6 +22,7 @@ from typing import Any
 
 from raysim.core.machine import open_files
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import ReproducibilityWarning
 
 _FOLDERS: ContextVar[tuple[Path, ...]] = ContextVar("folders", default=())
 _REFUSAL: ContextVar[str] = ContextVar("refusal", default="")
@@ -286,6 +287,7 @@ def _warn_if_edited(module: ModuleType) -> None:
         warnings.warn(
             f"{file} was edited after this process imported it, and the old code still runs. Restart the process or "
             "the notebook's kernel to use the new code.",
+            ReproducibilityWarning,
             stacklevel=2,
         )
 

@@ -88,7 +88,7 @@ def seen(observe, make):
             values = observe(make())
         except (rs.ConfigError, rs.DataError):
             return None
-    return values, {str(w.message) for w in caught if w.category is UserWarning}
+    return values, {str(w.message) for w in caught if issubclass(w.category, UserWarning)}
 
 
 def differ(a, b):

@@ -14,6 +14,7 @@ import pandas as pd
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.models.custom import is_users
 from raysim.network.checks.proof import prove_network
 from raysim.network.copying import copy_network
@@ -67,6 +68,7 @@ class EarlierRuns:
             warnings.warn(
                 f"{self.where} reuses runs of an earlier release of raysim, in which {'; and '.join(faults)}. Their "
                 "metrics may be wrong. Compute them again with --fresh (in Python: fresh=True).",
+                ReproducibilityWarning,
                 stacklevel=2,
             )
 
@@ -127,6 +129,7 @@ def warn_of_earlier_costs(folder: Path, table: pd.DataFrame, shown: Path | str) 
             warnings.warn(
                 f"raysim {release} reported other costs in {shown}. Its search depended on max_rounds, evaluate_every "
                 "and the steps in a round, so the new costs replace them.",
+                ReproducibilityWarning,
                 stacklevel=3,
             )
 

@@ -19,6 +19,7 @@ from pyarrow import ArrowException
 from raysim import spec
 from raysim.core.interfaces import Data, DataError
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.data.tokens.earlier_text import FAULTS, earlier_readings
 from raysim.report import judging
 from raysim.runtime.earlier.reader_corrections import misread
@@ -162,6 +163,7 @@ def _warn_if_misread(data: Data, digest: str, format: int, folder: Path | str) -
             f"An earlier release of raysim began the sweep in {folder}, with other data than this release reads. If "
             f"the files are unchanged, that release misread them ({fault}). New runs get the corrected data; compute "
             "all again with --fresh (in Python: fresh=True).",
+            ReproducibilityWarning,
             stacklevel=3,
         )
     return bool(fault)
@@ -183,6 +185,7 @@ def warn_of_other_metric(stored: StoredSweep) -> bool:
         f"An earlier release of raysim ranked the sweep in {stored.folder} by {before}, {why}. "
         f"It now ranks by {after}, so the best may change. Trials that a scheduler stopped run "
         "again. What a search has drawn stays, unless you use --fresh (in Python: fresh=True).",
+        ReproducibilityWarning,
         stacklevel=2,
     )
     return True
@@ -204,6 +207,7 @@ def warn_of_wrong_table(
         warnings.warn(
             f"An earlier release of raysim wrote the sweep in {folder}, and {'; and '.join(faults)}. Resuming the "
             "sweep corrects its table and best.yaml.",
+            ReproducibilityWarning,
             stacklevel=1,  # one place, so that a sweep that is read and then resumed warns once
         )
 

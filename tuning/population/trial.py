@@ -6,7 +6,6 @@ answers of all trials. Only one thread runs at a time, so that nothing depends o
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
 from dataclasses import asdict, dataclass, replace
@@ -288,4 +287,4 @@ class StackMember:
 
 def _pass_warning(event: Event) -> None:
     if isinstance(event, Warned):
-        warnings.warn(event.text, stacklevel=2)
+        event.record.warn(stacklevel=2)

@@ -37,6 +37,7 @@ import pandas as pd
 from raysim import old_names, spec
 from raysim.core.common.tokens import tokens_per_example
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchor_paths
 from raysim.files.folder_names import require_folder_name
@@ -118,7 +119,7 @@ class Regimes:
         require_few("This search of regimes", trials * len(variants), block.seeds)
         metric = in_common(block.metric, [s.evaluation for s in variants.values()])
         if text := caution("regimes.metric", metric, variants.values()):
-            warnings.warn(text, stacklevel=2)
+            warnings.warn(text, ResultWarning, stacklevel=2)
         self._on_grid, self._given = searches_grid(block, variants.values()), dict(variants)
         has_steps = all(simulation.local.steps is not None for simulation in variants.values())
         cost = block.cost or (None if has_steps or block.target is None else "rounds")

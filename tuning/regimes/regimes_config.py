@@ -14,6 +14,7 @@ from raysim import spec
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import ConfigError, Count, Plugin, Positive, shown
+from raysim.core.warning_categories import TrainingWarning, UnusedFieldWarning
 from raysim.engine.formulas import as_sgd, keeps_state
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
@@ -274,6 +275,7 @@ def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
         warnings.warn(
             "rule.server.lr is a schedule, so the search varies the clients' learning rate, which the server's "
             "optimiser largely ignores. Write over: [rule.server.lr] to tune that instead.",
+            TrainingWarning,
             stacklevel=2,
         )
 
@@ -293,6 +295,7 @@ def _warn_of_lost_state(block: RegimesConfig, simulation: Simulation) -> None:
         warnings.warn(
             f"{type(simulation.local.optimizer).__name__} loses its state after every round, which ordinary training "
             "on one machine does not. Write local.keep_state: true.",
+            TrainingWarning,
             stacklevel=2,
         )
 
@@ -325,6 +328,7 @@ def with_every_evaluation(block: RegimesConfig, simulation: Simulation) -> Simul
     warnings.warn(
         f"Regimes are measured in every round, so {' and '.join(changes)} has no effect. Releases up to 0.5.0 "
         "interpolated between the evaluations, and their runs are repeated. A smaller test set saves time.",
+        UnusedFieldWarning,
         stacklevel=3,
     )
     return with_evaluations(

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 import time
-import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from raysim.core.warning_categories import WarningRecord
 from raysim.loggers.logger import RunInfo
 from raysim.report.judging import target_of
 from raysim.report.notebook import LiveOutput, in_notebook
@@ -148,13 +148,14 @@ class Watch:
             self._said.add(text)
             self.say(text)
 
-    def warn(self, text: str) -> None:
+    def warn(self, record: WarningRecord) -> None:
         """Print a warning once, or issue a Python warning if output is off."""
         if self.has_output:
-            self.once(f"warning: {text}")
-        elif text not in self._said:
-            self._said.add(text)
-            warnings.warn(text, stacklevel=2)
+            if record.passes_filters():
+                self.once(f"warning: {record.text}")
+        elif record.text not in self._said:
+            self._said.add(record.text)
+            record.warn(stacklevel=2)
 
     @property
     def has_output(self) -> bool:
@@ -264,8 +265,8 @@ def log_runs(
                 one.log(run.rows)
                 one.end(run.status)
             ended.extend(runs)
-            for text in loggers.problems():
-                watch.warn(text)
+            for problem in loggers.problems():
+                watch.warn(problem)
 
         yield keep_and_log
         if ended and definition.spaces:

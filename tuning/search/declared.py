@@ -16,6 +16,7 @@ from raysim.core.optimizer import Optimizer
 from raysim.core.own_code import OwnCode
 from raysim.core.plugin import ConfigError, Plugin, Schedule, fields_of, shown
 from raysim.core.traits import trait
+from raysim.core.warning_categories import UnusedFieldWarning
 from raysim.rule import Rule
 from raysim.rules.aliases import ALIASES
 from raysim.simulation import Simulation
@@ -110,7 +111,9 @@ def _declared_in(part: Any, where: str, experiment: Simulation) -> Iterator[tupl
     if "tuned_fields" in names and isinstance(vars(part).get("tuned_fields"), dict):
         name = type(part).__name__
         warnings.warn(
-            f"{name}.tuned_fields is a field, so tuning ignores it. Remove its type annotation.", stacklevel=1
+            f"{name}.tuned_fields is a field, so tuning ignores it. Remove its type annotation.",
+            UnusedFieldWarning,
+            stacklevel=1,
         )
     if unknown := [name for name in declared if name not in names]:
         raise ConfigError(

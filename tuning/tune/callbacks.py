@@ -13,6 +13,7 @@ from typing import Any
 from ray import cloudpickle, tune
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import UnusedFieldWarning, WarningRecord
 from raysim.files.kept_inputs import Changed
 from raysim.report.judging import has_diverged
 from raysim.runtime.jobs.calls import error_text
@@ -144,8 +145,11 @@ class Sink:
 
     def take(self, trial: Any, result: dict[str, Any]) -> None:
         """Add evaluations of a trial, and show its warnings and notes."""
-        for text in json.loads(result.get("warnings", "[]")):
-            self.watch.warn(text)
+        for entry in json.loads(result.get("warnings", "[]")):
+            if isinstance(entry, str):  # a result that an earlier release stored
+                self.watch.warn(WarningRecord(entry))
+            else:
+                self.watch.warn(WarningRecord(*entry))
         for text in json.loads(result.get("notes", "[]")):
             self.watch.once(text)
         if members := members_of(self._point(trial)):
@@ -172,10 +176,11 @@ class Sink:
             self._close(trial)
             return
         if result["status"] == "finished" and result.get(JUDGED) == "[]":
-            self.watch.warn(
+            text = (
                 f"The scheduler gets no value of {self.definition.block.metric} before a trial's last round, "
                 "so it cannot act. Lower evaluate_every or evaluation.every."
             )
+            self.watch.warn(WarningRecord.of(text, UnusedFieldWarning))
         history = json.loads(result["history"])
         values = history[-1][1]
         number = self._number(trial)

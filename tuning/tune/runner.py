@@ -19,6 +19,7 @@ from ray.tune.schedulers import (
 )
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning, WarningRecord
 from raysim.files.file_systems import reason
 from raysim.report.judging import number
 from raysim.runtime.actors.transport import wrap_for_ray
@@ -153,10 +154,11 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
             try:
                 fit([])
             except _NotRestored as error:
-                sweep.watch.warn(
+                text = (
                     f"Ray Tune cannot resume from {root / NAME}: {error}. Finished runs are not repeated; others start "
                     "again."
                 )
+                sweep.watch.warn(WarningRecord.of(text, InfrastructureWarning))
             else:
                 # Else the snapshot has trials as ended that were never stored.
                 if _has_tried_all(sweep):

@@ -140,7 +140,7 @@ class SingleTrial:
         since = {seed: rows[self.told.get(seed, 0) :] for seed, rows in curves.items()}
         result |= {"rows": json.dumps(since), "whole": self.whole, "history": json.dumps(self.history)}
         events = [event for run in self.runs for event in run.coordinator.log.events]
-        result["warnings"] = json.dumps([event.text for event in events if isinstance(event, Warned)])
+        result["warnings"] = json.dumps([event.record for event in events if isinstance(event, Warned)])
         result["notes"] = json.dumps([line for event in events for line in advice_in(event)])
         for run in self.runs:
             run.coordinator.log.events.clear()

@@ -76,7 +76,7 @@ class StackedTrial:
         if stable:
             require_metric(definition, dict.fromkeys(column for row in stable[0] for column in row))
         best = min if definition.mode == "min" else max
-        warned = [event.text for event in self._log.events if isinstance(event, Warned)]
+        warned = [event.record for event in self._log.events if isinstance(event, Warned)]
         self._log.events.clear()
         return {
             "round": self._run.round,

@@ -114,8 +114,8 @@ class SweepTrial(tune.Trainable):
             return dict(self.known)
         with snapshot.run_in_job():
             result = self.work.step()
-        texts = [*json.loads(result["warnings"]), *snapshot.cautions()]
-        return result | {"should_checkpoint": self.timer.due, "warnings": json.dumps(texts)}
+        records = [*json.loads(result["warnings"]), *snapshot.cautions()]
+        return result | {"should_checkpoint": self.timer.due, "warnings": json.dumps(records)}
 
     def save(self, checkpoint_dir: str | None = None) -> Any:
         """Write a checkpoint into Ray Tune's folder on the driver's node. Tune itself would need a shared disk."""

@@ -20,6 +20,7 @@ from raysim.channel.sending import matters
 from raysim.channel.transforms import Compressor
 from raysim.core import streams
 from raysim.core.server import ServerState
+from raysim.core.warning_categories import UnusedFieldWarning
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.rows.neighbours import SentRows
 from raysim.engine.table import Table
@@ -77,6 +78,7 @@ class Downlink:
                 f"Simulation.downlink does not compress {'anything' if unused else 'all'} that this rule sends. It "
                 "acts on tensors [..., parameters] that are passed to a client function, and not on shorter ones, "
                 "arrays, a Table, a Message or the variables of a closure. Pass such tensors, or leave downlink out.",
+                UnusedFieldWarning,
                 stacklevel=2,
             )
 

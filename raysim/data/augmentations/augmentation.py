@@ -14,6 +14,7 @@ from torch import Tensor
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError, Plugin
+from raysim.core.warning_categories import DataWarning
 from raysim.engine.machine import global_generators
 
 TRIED = 8  # images that are changed before a run; a random transform may fail for some draws only
@@ -101,6 +102,7 @@ def with_augmentation(dataset: Dataset, parts: Sequence[Augmentation]) -> Datase
         warnings.warn(
             f"augment changes images of shape [channels, height, width], but these have {list(x.shape[1:])}, so it "
             "would flip and shift their colours. Put the channels first, as np.moveaxis(x, -1, -3) does.",
+            DataWarning,
             stacklevel=2,
         )
     noted = dataset.notes.get("bytes")

@@ -17,6 +17,7 @@ from torch import Tensor
 
 from raysim import vision
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.warning_categories import DataWarning
 from raysim.data.augmentations.augmentation import Augmentation, Levels
 from raysim.network import torch_generator
 
@@ -72,6 +73,7 @@ class Torchvision(Augmentation):
                 warnings.warn(
                     "Torchvision Normalize in augment changes the training images only, so that test images no longer "
                     "match them. Leave it out: images of bytes are normalised already.",
+                    DataWarning,
                     stacklevel=2,
                 )
             for option in ("fill", "value"):
@@ -85,6 +87,7 @@ class Torchvision(Augmentation):
                     warnings.warn(
                         f"Torchvision.options has {option}={given} for {name}, far outside the images: it gets levels "
                         f"from 0 to 1, not bytes. Divide by 255, as in {max(numbers) / 255:.2g}.",
+                        DataWarning,
                         stacklevel=2,
                     )
 

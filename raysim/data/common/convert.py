@@ -11,6 +11,7 @@ import torch
 
 from raysim.core.named import NamedOwners, names_of
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 from raysim.data.common.spelling import unify_spelling
 from raysim.engine.examples.file_array import AnyArray, FileArray, in_pieces, of_whole
 
@@ -228,6 +229,7 @@ def as_float32(name: str, value: A) -> A:
                 f"{name} holds numbers that float32 cannot tell apart, in {len(coarse)} of {len(low)} "
                 f"columns: column {first} lies between {low[first]:.15g} and {high[first]:.15g}, where float32 has "
                 f"steps of {step[first]:.3g}. Subtract a constant near them from training and test set.",
+                DataWarning,
                 stacklevel=2,
             )
     return (
@@ -248,6 +250,7 @@ def warn_of_large_targets(name: str, y: np.ndarray, cure: str) -> None:
         warnings.warn(
             f"{name} has targets with a root mean square of {size:,.0f}, but networks start with outputs near 0: the "
             f"squared error will diverge unless the learning rate is tiny. {cure}",
+            DataWarning,
             stacklevel=2,
         )
 

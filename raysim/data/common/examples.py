@@ -15,6 +15,7 @@ from pydantic import Field
 from raysim.core import streams
 from raysim.core.interfaces import DataError, Dataset, Input
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 from raysim.data.arrays import Arrays
 from raysim.data.common.convert import NUMBERS, as_owners, is_missing
 from raysim.data.common.spelling import unify_spelling, warn_of_letter_case
@@ -230,7 +231,11 @@ def keep_every_label(test_n: np.ndarray, train_n: np.ndarray, label_n: np.ndarra
     if len(back_k) and len(back_k) == len(test_m):
         raise DataError(f"{rare}, so no model can learn it. Predict something else, or add examples.")
     if len(back_k) > len(test_m) / 2:
-        warnings.warn(f"{rare}, and stay in training. Are these labels identifiers or amounts?", stacklevel=2)
+        warnings.warn(
+            f"{rare}, and stay in training. Are these labels identifiers or amounts?",
+            DataWarning,
+            stacklevel=2,
+        )
     kept_n = test_n.copy()
     kept_n[back_k] = False
     return kept_n

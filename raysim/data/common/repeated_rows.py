@@ -13,6 +13,8 @@ from typing import Any
 
 import numpy as np
 
+from raysim.core.warning_categories import DataWarning
+
 FEWEST = 12  # equal rows, from which they count
 _LITTLE = 0.02  # share of the test set that may be repeated without a warning
 _NEARLY_ALL = 0.9
@@ -77,6 +79,7 @@ def warn_of_leaked(name: str, train: Sequence[Any], test: Sequence[Any]) -> None
         warnings.warn(
             f"Test examples are also in the training set: {leaked:,} of {len(test[0]):,} in the data {name}. So the "
             "test metrics are too good. Remove the duplicates before you split the data, or give another test set.",
+            DataWarning,
             stacklevel=2,
         )
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raysim.core.interfaces import Dataset
+from raysim.core.warning_categories import DataWarning
 
 LITTLE = 0.1
 """Share of the input that may be left out without a warning."""
@@ -49,7 +50,9 @@ def record_usage(dataset: Dataset, source: str, unit: str, used: int, *left_out:
         causes = ", ".join(f"{part.amount:,} {part.cause}" for part in lost)
         advice = " ".join(dict.fromkeys(part.advice for part in lost))
         warnings.warn(
-            f"{source}: {amount:,} of {used + amount:,} {unit} are left out: {causes}. {advice}", stacklevel=3
+            f"{source}: {amount:,} of {used + amount:,} {unit} are left out: {causes}. {advice}",
+            DataWarning,
+            stacklevel=3,
         )
     note = {"used": int(used), "left out": {part.cause: int(part.amount) for part in parts}}
     usage = {**dataset.notes.get("usage", {}), unit: note}

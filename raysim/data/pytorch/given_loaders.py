@@ -17,6 +17,7 @@ from raysim.core import streams
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning, UnusedFieldWarning
 from raysim.data.pytorch.client_sets import call_seeded
 from raysim.data.pytorch.loader_sizes import LoaderSize, size_of, some_of_batches, with_batches_counted
 from raysim.engine.examples.computed_order import AnyOrder
@@ -207,6 +208,7 @@ class GivenLoaders:
             warnings.warn(
                 f"{self.train.name(0)} keeps its batches of {size}, but Local.batch_size is {local.batch_size}. That "
                 f"field only declares the work here, with steps or epochs. Set it to {size}.",
+                UnusedFieldWarning,
                 stacklevel=2,
             )
 
@@ -218,6 +220,7 @@ class GivenLoaders:
                     f"Clients are weighted by their numbers of examples, but {self.train.name(client)} {size.doubt}. "
                     f"raysim takes it for {size.examples}. Give the numbers as Loaders.sizes, or sizes=1 for "
                     "equal weights.",
+                    DataWarning,
                     stacklevel=3,
                 )
                 return

@@ -20,6 +20,7 @@ from torch.utils import data as torch_data
 
 from raysim.core.interfaces import DataError, Dataset, Input
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning, ReproducibilityWarning, TrainingWarning
 from raysim.data.pytorch.items import INPUT, TARGET, ItemReader, is_picture
 from raysim.engine.examples.computed_order import AnyOrder
 from raysim.engine.examples.file_array import AnyArray, FileArray, in_pieces
@@ -163,6 +164,7 @@ def for_training(dataset: Dataset, wanted: bool, of_network: bool) -> Items | No
             f"TorchDataset: {items.random} draws from a random generator of its own that raysim cannot seed, so the "
             "next run will differ, and this one may not resume. Draw from the global generators of torch, NumPy or "
             "Python.",
+            ReproducibilityWarning,
             stacklevel=2,
         )
     return replace(items, other_y=items.other_y or other_y)
@@ -196,6 +198,7 @@ def as_stored_items(
         warnings.warn(
             "Local.train gets the bytes of this TorchDataset as the floats that models are tested on, so it must not "
             "scale them again. To scale them yourself, return floats from the Dataset.",
+            DataWarning,
             stacklevel=2,
         )
     items = replace(items, at_n=items.at_n[order_n], marks=(None, None))
@@ -255,6 +258,7 @@ class _Revised(torch_data.Dataset):
             warnings.warn(
                 f"Setting loader.dataset.{name} does not change the inputs, which raysim has converted, augmented or "
                 "poisoned. With raysim.data.Loaders the function gets your Dataset as it is.",
+                TrainingWarning,
                 stacklevel=2,
             )
         setattr(self._own, name, value)

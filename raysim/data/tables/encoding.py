@@ -17,6 +17,7 @@ import numpy as np
 from raysim.core.interfaces import DataError, Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, SquaredError, Standardized
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 from raysim.data.common.convert import warn_of_large_targets
 from raysim.data.common.usage import record_usage
 from raysim.data.tables.columns import Columns
@@ -356,6 +357,7 @@ def _warn_of_row_numbers(name: str, value_m: np.ndarray) -> None:
         warnings.warn(
             f"Column {name!r} holds a different integer in every row and is treated as an amount. If it is a row "
             "number or an identifier, leave it out of Table.features.",
+            DataWarning,
             stacklevel=2,
         )
 

@@ -15,6 +15,7 @@ from torch import Tensor, nn
 
 from raysim.core.interfaces import Input
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 from raysim.data.tables import prediction_rows
 from raysim.data.tables.encoding import encode_new, text_rows, vocabulary_of
 from raysim.data.tables.fields import DataFrame
@@ -74,6 +75,7 @@ def _of_texts(
     if cut := new["texts"]["cut"]:
         warnings.warn(
             f"Only the first {length} tokens of a text are read, as in training. That cuts {cut:,} of {len(row_m):,}.",
+            DataWarning,
             stacklevel=4,
         )
     out_n = np.full((len(texts.text_n), len(classes)) if classes else len(texts.text_n), np.nan, np.float32)

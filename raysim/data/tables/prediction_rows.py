@@ -18,6 +18,7 @@ import pandas as pd
 import pyarrow as pa
 
 from raysim.core.plugin import DataError
+from raysim.core.warning_categories import DataWarning
 from raysim.files.tables.columns import Numbers, WordColumn, as_column, as_words, not_a_number
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.names import position_of, tidy
@@ -137,6 +138,7 @@ def _warn_of_unknown(column: WordColumn, number_n: np.ndarray) -> None:
         warnings.warn(
             f"Column {column.name!r} has {', '.join(unknown[:3])}{more}, which no training row had. The network takes "
             "them for an unknown category.",
+            DataWarning,
             stacklevel=2,
         )
 
@@ -228,6 +230,7 @@ def write(frame: pd.DataFrame, notes: Notes, file: Path | None = None) -> None:
         warnings.warn(
             f"Text that a spreadsheet would take for a formula gets an apostrophe before it, first in column "
             f"{frame.columns[marked[0]]!r}. Remove one apostrophe to get the exact text.",
+            DataWarning,
             stacklevel=2,
         )
     if file is not None:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from raysim.core import warning_categories
 from raysim.files import tables
 
 _PACKAGE = "table_reader"
@@ -31,7 +32,8 @@ def write_script(folder: Path, notes: Mapping[str, Any]) -> None:
     """
     here, package = Path(__file__).parent, folder / _PACKAGE
     package.mkdir()
-    for file in (*Path(tables.__file__).parent.glob("*.py"), here / "prediction_rows.py"):
+    reader = Path(tables.__file__).parent.glob("*.py")
+    for file in (*reader, here / "prediction_rows.py", Path(warning_categories.__file__)):
         (package / file.name).write_text(_standalone(file), encoding="utf-8")
     (package / "errors.py").write_text(_ERRORS, encoding="utf-8")
     script = _standalone(here / "exported_script.py").replace(_FIRST_IMPORT, _SEARCH + _FIRST_IMPORT, 1)
@@ -43,4 +45,4 @@ def write_script(folder: Path, notes: Mapping[str, Any]) -> None:
 def _standalone(file: Path) -> str:
     """Return a module's source, with imports from the copy in place of those from raysim."""
     text = file.read_text(encoding="utf-8").replace("from raysim.core.plugin", f"from {_PACKAGE}.errors")
-    return re.sub(r"from raysim\.(files|data)\.tables", f"from {_PACKAGE}", text)
+    return re.sub(r"from raysim\.(files\.tables|data\.tables|core)", f"from {_PACKAGE}", text)

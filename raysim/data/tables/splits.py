@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from raysim.core.interfaces import DataError
+from raysim.core.warning_categories import DataWarning
 from raysim.data.common.examples import draw_test_examples, keep_every_label
 from raysim.data.common.usage import LeftOut
 from raysim.data.tables.columns import Columns
@@ -167,6 +168,7 @@ def _warn_of_names(rows: Rows, columns: Iterable[str]) -> None:
             warnings.warn(
                 f"Column {column!r}: {' and '.join(map(repr, words))} is read as a missing value. If it is a name, set "
                 f"Table.missing_words=[]; if not, set Table.missing_words={words}.",
+                DataWarning,
                 stacklevel=2,
             )
 

@@ -14,6 +14,7 @@ import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
+from raysim.core.warning_categories import DataWarning
 from raysim.data.common.owners import value_of_owners
 from raysim.data.common.spelling import warn_of_letter_case
 from raysim.data.common.usage import LeftOut, record_usage
@@ -344,4 +345,4 @@ def _warn_of_files(causes: dict[str, str], verb: str) -> None:
         first, *others = (name for name in causes if causes[name] == cause)
         named = ", ".join(others[:5]) + (f" and {len(others) - 5:,} more" if len(others) > 5 else "")
         also = f" The same holds for {named}." if others else ""
-        warnings.warn(f"The experiment {verb} {first}: {cause}.{also}", stacklevel=2)
+        warnings.warn(f"The experiment {verb} {first}: {cause}.{also}", DataWarning, stacklevel=2)

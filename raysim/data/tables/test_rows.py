@@ -10,6 +10,7 @@ import pandas as pd
 
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 from raysim.data.tables import prediction_rows
 from raysim.data.tables.encoding import encode_new, vocabulary_of
 from raysim.data.tables.fields import DataFrame
@@ -104,6 +105,7 @@ def _tokens(texts: Texts, used_m: np.ndarray, table: Table, like: Dataset) -> np
         warnings.warn(
             f"{cut:,} of {len(used_m):,} texts of a test set are cut to {width} tokens, the length of the longest in "
             "the experiment's own table.",
+            DataWarning,
             stacklevel=2,
         )
     return pad_tokens(tokens, vocabulary.padding, mask=vocabulary.mask, width=width)[0]

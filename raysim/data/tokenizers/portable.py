@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from raysim.core.interfaces import DataError
+from raysim.core.warning_categories import DataWarning
 from raysim.data.common.extras import import_optional
 from raysim.data.tokenizers.pretrained import tokenise_texts
 
@@ -53,6 +54,7 @@ def with_end(tokenizer: Any) -> Any:
             warnings.warn(
                 f"The tokenizer has no token that ends a text, so {end} is added as token "
                 f"{tokenizer.eos_token_id}. A pretrained network does not know it.",
+                DataWarning,
                 stacklevel=2,
             )
     return tokenizer

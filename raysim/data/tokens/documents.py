@@ -15,6 +15,7 @@ from typing import IO, Any, Literal, NamedTuple
 import pyarrow as pa
 
 from raysim.core.interfaces import DataError
+from raysim.core.warning_categories import DataWarning
 from raysim.files import text_files
 from raysim.files.file_paths import existing_files
 from raysim.files.tables.decoding import UNDECODED, UNREADABLE, decompress_stream
@@ -225,7 +226,9 @@ class DocumentReader:
                     if bad := UNDECODED.search(block) or re.search("\0", block):
                         raise _not_text(file, line + block.count("\n", 0, bad.start()))
                     if not number and (found := format_in(block)):
-                        warnings.warn(f"{file} looks like {found}, but is read as prose.", stacklevel=2)
+                        warnings.warn(
+                            f"{file} looks like {found}, but is read as prose.", DataWarning, stacklevel=2
+                        )
                     line += block.count("\n")
                     yield block.replace("\ufeff", "")  # files that were joined have several byte order marks
         except UNREADABLE as error:

@@ -6,6 +6,8 @@ import re
 import warnings
 from pathlib import Path
 
+from raysim.core.warning_categories import DataWarning
+
 _BINARY = {  # by their first bytes
     rb"\x89HDF\r\n": "HDF5",
     rb"ARROW1|\xff{4}...\0\x10\0\0\0": "Arrow",
@@ -39,7 +41,7 @@ def warn_unless_prose(file: Path, text: str) -> None:
         "It has control characters, as archives and tokens do. Unpack an archive; for tokens, use Corpus."
     )
     if found := binary if re.search("[\0-\6]", text[:1024]) else of_text(file):
-        warnings.warn(f"Text reads {file} as prose. {found}", stacklevel=3)
+        warnings.warn(f"Text reads {file} as prose. {found}", DataWarning, stacklevel=3)
 
 
 def warn_unless_tokens(file: Path) -> None:
@@ -52,4 +54,4 @@ def warn_unless_tokens(file: Path) -> None:
     elif first.startswith((b"\xff\xfe", b"\xfe\xff")) or min(first) >= ord("\t"):  # text in some encoding
         found = of_text(file)
     if found:
-        warnings.warn(f"Corpus reads all bytes of {file} as tokens. {found}", stacklevel=3)
+        warnings.warn(f"Corpus reads all bytes of {file} as tokens. {found}", DataWarning, stacklevel=3)

@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from raysim.core.interfaces import DataError
+from raysim.core.warning_categories import DataWarning
 
 _HEAD = struct.Struct("<9sQBQQ")  # of Megatron's index: mark, version, type, sequences, documents
 _TYPES = {1: "u1", 2: "i1", 3: "<i2", 4: "<i4", 5: "<i8", 6: "<f8", 7: "<f4", 8: "<u2"}
@@ -41,6 +42,7 @@ def recorded_type(file: Path) -> np.dtype | None:
         warnings.warn(
             f"{file} has {file.stat().st_size:,} bytes, but {index.name} describes {size:,} and is ignored. If the "
             "file was cut short by accident, copy it again.",
+            DataWarning,
             stacklevel=2,
         )
         return None

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 
 from raysim.core.interfaces import DataError, Dataset, Input
+from raysim.core.warning_categories import DataWarning
 from raysim.data.common.examples import RawExamples, make_dataset
 from raysim.data.common.usage import LeftOut, record_usage
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
@@ -154,6 +155,7 @@ def _warn_of_unknown(share: float) -> None:
         warnings.warn(
             f"The tokenizer cannot read {100 * share:.0f} % of the tokens in these texts, and replaces them by its "
             "unknown token. Use one that was made for their language.",
+            DataWarning,
             stacklevel=2,
         )
 

@@ -20,6 +20,7 @@ import numpy as np
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import DataWarning
 from raysim.data.common.usage import held_out
 from raysim.data.tokenizers import Pretrained, portable
 from raysim.data.tokenizers.pretrained import size_of, tokenise_texts, tokenizer_from
@@ -78,6 +79,7 @@ def tokenize(
     if others:
         warnings.warn(
             f"{len(others):,} files are left out, as they do not look like documents: {_name_a_few(others)}.",
+            DataWarning,
             stacklevel=2,
         )
     earlier = Record.of(folder)
@@ -266,6 +268,7 @@ def _warn_of_losses(record: Record, reader: documents.DocumentReader) -> None:
         warnings.warn(
             f"{reader.empty.total():,} rows have no text in {reader.column!r} and are left out, in "
             f"{_name_a_few(list(reader.empty))}.",
+            DataWarning,
             stacklevel=3,
         )
     share = record.unknown / sum(record.tokens.values())
@@ -273,6 +276,7 @@ def _warn_of_losses(record: Record, reader: documents.DocumentReader) -> None:
         warnings.warn(
             f"{share:.0%} of the tokens stand for text that {record.tokenizer} cannot read. A tokenizer for the "
             "documents' language loses less.",
+            DataWarning,
             stacklevel=3,
         )
 

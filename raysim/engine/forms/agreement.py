@@ -18,6 +18,7 @@ from raysim.core import streams
 from raysim.core.gpu_arithmetic import Arithmetic, gpu_arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.forms import Form, Loop
@@ -91,7 +92,11 @@ def can_stack(network: NetworkFunction, examples: ShardedSet, form: Form, target
         network.target, network.autocast = here, autocast
     if reason is None or (target not in ("", here) and reason.startswith(WITHOUT_RULE)):
         return True
-    warnings.warn(f"This network cannot train as a stack ({reason}): clients train in a loop.", stacklevel=3)
+    warnings.warn(
+        f"This network cannot train as a stack ({reason}): clients train in a loop.",
+        PerformanceWarning,
+        stacklevel=3,
+    )
     return False
 
 

@@ -22,6 +22,7 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from raysim.core.machine import torch_internals
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.batches import Batches
 from raysim.engine.forms.form import Form
 from raysim.engine.forms.stacked import Stacked
@@ -100,7 +101,9 @@ class Compiled(Stacked):
                     raise
                 reason = str(error).strip().splitlines()[0]
                 warnings.warn(
-                    f"torch.compile fails on this machine ({reason}): using 'stacked'.", stacklevel=2
+                    f"torch.compile fails on this machine ({reason}): using 'stacked'.",
+                    PerformanceWarning,
+                    stacklevel=2,
                 )
                 self._compiles = False
                 return super().train_steps(x_CP, state, batches, step, start_P)

@@ -18,6 +18,7 @@ from raysim.core.gpu_arithmetic import Arithmetic
 from raysim.core.local import Local
 from raysim.core.own_code import NOT_ON_ROWS, OwnOptimizer
 from raysim.core.plugin import ConfigError, Schedule
+from raysim.core.warning_categories import ReproducibilityWarning, TrainingWarning
 from raysim.engine.forms.client_batches import client_by_client
 from raysim.engine.forms.loop import Loop
 from raysim.engine.machine import global_generators
@@ -283,7 +284,7 @@ class Own(Loop):
         share = _ON_CPUS if first_P.is_cpu else _ON_GPUS
         allowed = share * (first_P - begin_P).nan_to_num_(0, 0, 0).norm()
         if again_P.sub_(first_P).nan_to_num_(0, 0, 0).norm() > allowed:
-            warnings.warn(_DOES_NOT_REPEAT, stacklevel=2)
+            warnings.warn(_DOES_NOT_REPEAT, ReproducibilityWarning, stacklevel=2)
 
     def _must_move(self, round: int, numbers: dict[str, float]) -> bool:
         """Return whether it is a mistake if a client's parameters stay. A warm-up may begin with an lr of 0."""
@@ -301,7 +302,11 @@ class Own(Loop):
         if not torch.equal(self._row(model)[:parameters], begin_P[:parameters]):
             self._has_moved = True
         else:
-            warnings.warn(_NOT_MOVED_BY_FUNCTION if self._caller else _NOT_MOVED_BY_OPTIMIZER, stacklevel=2)
+            warnings.warn(
+                _NOT_MOVED_BY_FUNCTION if self._caller else _NOT_MOVED_BY_OPTIMIZER,
+                TrainingWarning,
+                stacklevel=2,
+            )
 
     def _row(self, model: nn.Module) -> Tensor:
         x_P = torch.empty(self.network.P, device=self.network.device)

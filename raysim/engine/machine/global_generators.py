@@ -22,6 +22,7 @@ from torch import Tensor
 from raysim.core import streams
 from raysim.core.interfaces import Data, Model
 from raysim.core.plugin import Plugin
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.network import torch_generator
 
 T = TypeVar("T")
@@ -135,6 +136,7 @@ def repeatable(call: Callable[[], T], arrays: Callable[[T], Any], what: str, cur
             warnings.warn(
                 f"{what} draws from a global random generator that Simulation.seed does not set, so the next run "
                 f"will differ, and this one may not resume. {cure}",
+                ReproducibilityWarning,
                 stacklevel=2,
             )
     return result

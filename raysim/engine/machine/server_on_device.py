@@ -11,6 +11,7 @@ from torch import Tensor
 
 from raysim.core.machine import vectors
 from raysim.core.optimizer import Rows
+from raysim.core.warning_categories import GpuMemoryWarning
 
 NO_ROOM = "The GPU has no room for the server's optimiser, which continues on the CPU."
 
@@ -77,7 +78,7 @@ class ServerOnDevice:
         """Leave the GPU for the rest of the run."""
         self.clear()
         self.has_left = True
-        warnings.warn(NO_ROOM, ResourceWarning, stacklevel=2)
+        warnings.warn(NO_ROOM, GpuMemoryWarning, stacklevel=2)
 
 
 def on_host(row: Tensor) -> Tensor:

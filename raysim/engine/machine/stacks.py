@@ -11,6 +11,7 @@ from typing import Literal, TypeVar
 import torch
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import GpuMemoryWarning
 from raysim.engine.machine import gpu_memory
 
 T = TypeVar("T")
@@ -96,7 +97,7 @@ class Stacks:
                 self._told = True
                 slower = "with rows and data in the host's memory" if left else f"with stacks of {b - a}"
                 text = f"Out of memory with {failed} {unit}s at once on {self.device}: continuing {slower}."
-                warnings.warn(text, ResourceWarning, stacklevel=2)
+                warnings.warn(text, GpuMemoryWarning, stacklevel=2)
             yield result.pop()  # keep nothing while the next stack is computed
             a = b
 

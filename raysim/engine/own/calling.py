@@ -16,6 +16,7 @@ from torch.utils.data import DataLoader
 from raysim.core import arguments, streams
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.examples.measured_sets import CLIENTS_TEST, VALIDATION
 from raysim.engine.own import generators
 from raysim.engine.own.client import Client
@@ -160,13 +161,14 @@ class Caller:
         if passes.steps and not other_axis:
             seen = passes.backward
         if not local.shuffle and (drawn or steps) < in_epoch and seen <= size - batch and not local.remembers:
-            warnings.warn(SAME_BATCHES, stacklevel=2)
+            warnings.warn(SAME_BATCHES, TrainingWarning, stacklevel=2)
         if steps not in (client.steps, declared) and not local.undeclared:
             field = "steps" if local.epochs is None else "epochs"
             warnings.warn(
                 f"The function in Local.train trains on {'more' if steps > client.steps else 'fewer'} batches than "
                 f"Local.{field} declares. That field does not change the loader; deadlines and asynchronous rules "
                 "take a client's time from it. The metric local_steps has their number.",
+                TrainingWarning,
                 stacklevel=2,
             )
         return steps, seen

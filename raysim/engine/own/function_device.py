@@ -14,6 +14,7 @@ import torch
 
 from raysim.core.gpu_arithmetic import Arithmetic, Strictly, gpu_arithmetic
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.machine.stacks import out_of_memory
 from raysim.network.checks.errors import ON_TWO_DEVICES, first_line
 
@@ -99,6 +100,7 @@ class FunctionDevice:
             warnings.warn(
                 f"The function in Local.train fails with the model on the {here} ({first_line(errors[0])}), so it "
                 f"trains on the {there}. {_TRAINS_ON[devices.model.type]}",
+                PerformanceWarning,
                 stacklevel=3,
             )
         errors.clear()  # their frames hold the models of the attempts

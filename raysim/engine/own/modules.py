@@ -12,6 +12,7 @@ from torch import Tensor, nn
 
 from raysim.core.machine.torch_internals import Norm
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.own import generators
 from raysim.engine.own.quick_copy import copier
 from raysim.network.copying import computes_in_switch, copy_sharing, move, shareable
@@ -155,6 +156,7 @@ class Modules:
                 warnings.warn(
                     f"The model's '{name}' has integers above {EXACT:,}, which float32 messages round. Keep it in "
                     "client.state if it must be exact.",
+                    TrainingWarning,
                     stacklevel=2,
                 )
 
@@ -216,6 +218,7 @@ class Modules:
                 f"Local training changes the model's buffer '{name}', which {reason or 'is not in its state_dict'} and "
                 "so is not sent: every training and evaluation begins with its initial value. A client can keep it in "
                 "client.state.",
+                TrainingWarning,
                 stacklevel=2,
             )
         return changed

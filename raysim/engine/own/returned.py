@@ -16,6 +16,7 @@ from torch import Tensor, nn
 
 from raysim.core.plugin import ConfigError
 from raysim.core.values import FLOATS
+from raysim.core.warning_categories import ResultWarning, TrainingWarning
 from raysim.engine.own.returned_weights import load, weights_in
 
 MOST = 100  # metrics of a function
@@ -65,6 +66,7 @@ def read_result(
             f"The function in Local.train returns a {reader.other_network} with other layers than the model's. Its "
             "weights are not used: the client sends the model that the function received. To send a copy inside it, "
             "return that copy.",
+            TrainingWarning,
             stacklevel=2,
         )
     lost = reader.lost + [f"the entry {name!r}" for name in list(found)[MOST:]]
@@ -73,6 +75,7 @@ def read_result(
             f"The function in Local.train returns {', '.join(list(dict.fromkeys(lost))[:3])}, of which no metric is "
             "made. Return a loss, a dictionary of numbers such as {'loss': ..., 'accuracy': ...}, or the model's "
             "state_dict.",
+            ResultWarning,
             stacklevel=2,
         )
     # NaN stands for a number that a client lacks, and an infinite loss for one that has diverged.
@@ -146,6 +149,7 @@ class _Reader:
                 warnings.warn(
                     "The function in Local.train returns an integer that is not the client's number of examples. It "
                     "becomes the column train_examples, but a client's weight is the size of its data set.",
+                    TrainingWarning,
                     stacklevel=2,
                 )
         others = [i for i in numeric if i not in integers]

@@ -12,6 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
+from raysim.core.warning_categories import TrainingWarning
 from raysim.network.shared_state import as_real, cast_part, loads_any_shape
 
 _WRAPPERS = re.compile(r"^((module|_module|_orig_mod)\.)+")  # of DataParallel, Opacus and torch.compile
@@ -133,6 +134,7 @@ def _are_no_weights(returned_P: Tensor, begin_P: Tensor, end_P: Tensor, who: str
             f"{who} returns arrays that have the shapes of the weights, but nothing in common with them, as gradients "
             "and control variates do. They are not used: the client sends the network that it has trained. To send "
             "them all the same, load them into the model and return no arrays.",
+            TrainingWarning,
             stacklevel=3,
         )
     return True
@@ -145,6 +147,7 @@ def _warn_if_small(returned_P: Tensor, begin_P: Tensor, who: str) -> None:
         warnings.warn(
             f"{who} returns weights that are far smaller than the model's, and they become the client's model. If they "
             "are differences or gradients, return the trained weights instead.",
+            TrainingWarning,
             stacklevel=3,
         )
 

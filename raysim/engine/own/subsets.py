@@ -14,6 +14,8 @@ import torch
 from torch import Tensor
 from torch.utils import data as torch_data
 
+from raysim.core.warning_categories import TrainingWarning
+
 _OF_CLASSES = ("classes", "class_", "label_names", "categories")
 """How the names of attributes begin that have an entry for each class, though there may be as many examples."""
 _OF_INDICES = frozenset({"i", "idx", "ind", "index", "indices", "idxs", "item"})
@@ -53,7 +55,11 @@ class Examples(torch_data.Subset):
         elif self._own(before := getattr(self.dataset, name)) is before:
             setattr(self.dataset, name, value)
         else:
-            warnings.warn(f"Setting loader.dataset.{name} does not change the items. {_ALL}", stacklevel=2)
+            warnings.warn(
+                f"Setting loader.dataset.{name} does not change the items. {_ALL}",
+                TrainingWarning,
+                stacklevel=2,
+            )
             super().__setattr__(name, value)
 
     def __getitem__(self, idx: Any) -> Any:

@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raysim.core.plugin import DataError
+from raysim.core.warning_categories import DataWarning
 from raysim.files.tables.names import tidy
 from raysim.files.tables.numerals import DIGITS, fits, integer, is_number, lost_digits, number
 from raysim.files.tables.rows import Rows
@@ -234,7 +235,7 @@ def _check_identifiers(rows: Rows, column: WordColumn) -> None:
     cure = "Export the column again from its source, as text."
     if harms:
         raise DataError(f"{said}, so it does not say which one it was. {cure}")
-    warnings.warn(f"{said}, so different ones may count as one. {cure}", stacklevel=3)
+    warnings.warn(f"{said}, so different ones may count as one. {cure}", DataWarning, stacklevel=3)
 
 
 def _refuse_mixed(rows: Rows, column: WordColumn) -> None:
@@ -313,6 +314,7 @@ def _warn_of_amounts(rows: Rows, column: WordColumn) -> None:
     warnings.warn(
         f"{rows.place(column.first_row(word), column.name)}: {word!r} is {what}. Or add the column to "
         "Table.categories if its values are names.",
+        DataWarning,
         stacklevel=3,
     )
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pyarrow as pa
 
 from raysim.core.plugin import DataError
+from raysim.core.warning_categories import DataWarning
 from raysim.files.tables.decoding import BLOCK, UNDECODED, UNREADABLE, encoding_of, is_utf8, lines, open_bytes
 from raysim.files.tables.dialect import (
     ABOVE,
@@ -191,6 +192,7 @@ class CsvFile(TextTable):
             warnings.warn(
                 f"{self.name} has more cells in its rows than names, and the empty ones at the end are left out. If "
                 "the first cells are row numbers, name all columns.",
+                DataWarning,
                 stacklevel=2,
             )
 
@@ -216,6 +218,7 @@ class CsvFile(TextTable):
                 f"{self.name} has {named} names for {named + extra} columns, so {rows[0][0][:40]!r} is read as the "
                 f"name of a row, and {rows[0][extra][:40]!r} as its {self._columns[0]!r}. If that is wrong, name all "
                 "columns, and put numbers with decimal commas in quotes.",
+                DataWarning,
                 stacklevel=2,
             )
         self._columns = [""] * extra + self._columns

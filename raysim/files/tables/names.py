@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Literal
 
+from raysim.core.warning_categories import DataWarning
+
 Part = Literal["train", "test", "validation"]
 
 PART_WORDS: dict[Part, tuple[str, ...]] = {
@@ -76,5 +78,6 @@ def warn_of_letter_case(what: str, words: Sequence[str]) -> None:
         warnings.warn(
             f"{what} holds {shown}{more}, which count as different. If they are the same, unify their spelling in the "
             "data.",
+            DataWarning,
             stacklevel=2,
         )

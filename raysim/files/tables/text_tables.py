@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from pyarrow import csv as arrow_csv
 
 from raysim.core.plugin import DataError
+from raysim.core.warning_categories import DataWarning
 from raysim.files.tables.decoding import BLOCK
 from raysim.files.tables.dialect import (
     ABOVE,
@@ -93,6 +94,7 @@ class TextTable(Source):
             warnings.warn(
                 f"{self.name}, {self._unit} {line}, is read as the header because it holds {y!r}. If the file has no "
                 f"header, write 'column {y}' for the column with that number.",
+                DataWarning,
                 stacklevel=2,
             )
         if not self._lacks_header(first, values):
@@ -276,6 +278,7 @@ class TextTable(Source):
             warnings.warn(
                 f"{self.name}, column {name!r}: ',' in {unclear!r} is read as a thousands separator. If it is a "
                 "decimal comma, write a point.",
+                DataWarning,
                 stacklevel=2,
             )
         numbers = pa.array([None if word.strip() in missing else number(word, mark) for word in words])
@@ -317,6 +320,7 @@ class TextTable(Source):
             warnings.warn(
                 f"{self.name}, column {name!r}: {point!r} in {pointed[0]!r} is read as the decimal point. If it "
                 "separates thousands, remove it from the file.",
+                DataWarning,
                 stacklevel=2,
             )
 

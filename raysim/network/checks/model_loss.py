@@ -16,6 +16,7 @@ from torch import Tensor
 from raysim.core.interfaces import Dataset
 from raysim.core.losses import HIDDEN
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import TrainingWarning
 from raysim.network.checks.outputs import describe_output
 from raysim.network.checks.plain_steps import PlainSteps
 from raysim.network.function import NetworkFunction, parts, selected, trial_parameters
@@ -117,6 +118,7 @@ def check_single_examples(plain: PlainSteps, dataset: Dataset, x_n: Tensor) -> N
         raise ConfigError(f"{said}: single examples have no gradient, as with a contrastive loss. {cure}")
     warnings.warn(
         f"{said}: it mixes, compares, weights or sums examples, and none of that has any effect. {cure}",
+        TrainingWarning,
         stacklevel=4,
     )
 

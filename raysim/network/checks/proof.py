@@ -22,6 +22,7 @@ from raysim.core import streams
 from raysim.core.interfaces import Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, name_of, require_no_weights, require_per_example, unwritten
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import TrainingWarning
 from raysim.network import torch_generator
 from raysim.network.checks.errors import first_call, first_line, gradient_explained
 from raysim.network.checks.model_loss import check_labels, counted_labels, find_loss, require_no_batch
@@ -128,6 +129,7 @@ def _warn_of_layers(module: nn.Module, network: NetworkFunction) -> None:
     if network.running.has_sync_norm:
         warnings.warn(
             "The model's SyncBatchNorm trains as BatchNorm: every client normalises by its own examples.",
+            TrainingWarning,
             stacklevel=4,
         )
 

@@ -26,6 +26,7 @@ from torch import Tensor, nn
 
 from raysim.core import streams
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ResultWarning
 from raysim.network import torch_generator
 from raysim.network.checks.errors import (
     differing_layer,
@@ -196,6 +197,7 @@ class NetworkTrial:
             warnings.warn(
                 "The model uses randomness outside training too, as F.dropout(x) does without "
                 "training=self.training: test losses include this randomness.",
+                ResultWarning,
                 stacklevel=3,
             )
 

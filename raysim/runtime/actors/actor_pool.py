@@ -6,7 +6,7 @@ import contextlib
 import time
 import warnings
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -24,6 +24,12 @@ from ray.exceptions import (
 from raysim.channel.exchange import HEAVY, Exchange, Partial
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import (
+    InfrastructureWarning,
+    ReproducibilityWarning,
+    WarningRecord,
+    warn_of,
+)
 from raysim.engine.examples.file_array import FileArray
 from raysim.engine.host import Setup
 from raysim.engine.machine.kernels import unlike
@@ -124,7 +130,7 @@ class ActorPool:
         try:
             self._await(self.present)
         except LOST as error:
-            warnings.warn(self.replace_dead(error), stacklevel=2)
+            warnings.warn(self.replace_dead(error), InfrastructureWarning, stacklevel=2)
 
     @property
     def present(self) -> list[int]:
@@ -191,7 +197,7 @@ class ActorPool:
         here = ray.get_runtime_context().get_node_id()
         self.kernels += [kernels for _, kernels in places]
         if text := unlike(self.kernels):
-            warnings.warn(text, stacklevel=2)
+            warnings.warn(text, ReproducibilityWarning, stacklevel=2)
         for i, (place, _) in zip(indices, places, strict=True):
             self.nodes[i], self.near[i] = place, place == here
         near = [i for i in indices if self.near[i]]
@@ -203,7 +209,7 @@ class ActorPool:
     def _hear(self, calls: list[Any]) -> None:
         """Pass on the warnings of actors that were set up; if one of them cannot stack the network, none does."""
         answers = self.get(calls)
-        warn_of(text for _, texts in answers for text in texts)
+        warn_of(record for _, records in answers for record in records)
         if self.form != "loop" and any(form == "loop" for form, _ in answers):
             self.set_form("loop")
 
@@ -289,7 +295,7 @@ class ActorPool:
 
     def exchange(
         self, exchange: Exchange, parts: list[tuple[int, RoundPlan]]
-    ) -> list[tuple[Partial, list[str]]]:
+    ) -> list[tuple[Partial, list[WarningRecord]]]:
         """Run an exchange on several actors at once. On another node, the first of them adds their heavy sums.
 
         Args:
@@ -321,7 +327,7 @@ class ActorPool:
         found = [(partial, memories[i]) for (i, _), (partial, _) in zip(parts, answers, strict=True)]
         found += [(Partial(nodes), None) for nodes in (self.get(of_nodes) if of_nodes else ())]
         return list(
-            zip(transport.unpack_answers(found, blocks), (texts for _, texts in answers), strict=False)
+            zip(transport.unpack_answers(found, blocks), (records for _, records in answers), strict=False)
         )
 
     def _call(self, i: int, call: bytes, beside: list[Any]) -> Any:
@@ -386,12 +392,6 @@ def start(placement: Placement, reserved: placement_groups.Reserved, i: int) -> 
 def start_all(placement: Placement, reserved: placement_groups.Reserved) -> tuple[Any, ...]:
     """Start all client actors without waiting for them."""
     return tuple(start(placement, reserved, i) for i in range(placement.actors))
-
-
-def warn_of(texts: Iterable[str]) -> None:
-    """Raise the warnings of client actors here, each once; the coordinator passes them on."""
-    for text in dict.fromkeys(texts):
-        warnings.warn(text, stacklevel=2)
 
 
 def _timeout(seconds: float) -> RuntimeError:

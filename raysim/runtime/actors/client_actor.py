@@ -22,6 +22,7 @@ from raysim.channel.at_server.server_side import work_on
 from raysim.channel.exchange import Node, Partial
 from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import WarningRecord, records_of
 from raysim.engine.examples.file_array import AnyArray, FileArray
 from raysim.engine.host import Host, Setup
 from raysim.engine.machine import gpu_memory
@@ -53,9 +54,7 @@ def one_at_a_time(method: Callable[..., Any]) -> Callable[..., Any]:
         ):
             hear_warnings()
             result = method(actor, *given)
-            actor.warned += [
-                str(w.message) for w in caught if issubclass(w.category, (UserWarning, ResourceWarning))
-            ]
+            actor.warned += records_of(caught, (UserWarning, ResourceWarning))
         return result
 
     return alone
@@ -65,11 +64,12 @@ def with_warnings(method: Callable[..., Any]) -> Callable[..., Any]:
     """Return a method's result with the actor's warnings since the last such call: its own output is never seen."""
 
     @functools.wraps(method)
-    def wrapper(actor: ClientActor, *given: Any) -> tuple[Any, list[str]]:
+    def wrapper(actor: ClientActor, *given: Any) -> tuple[Any, list[WarningRecord]]:
         with actor.busy:
             result = method(actor, *given)
-            texts, actor.warned = actor.warned, []
-        return result, texts
+            records = actor.warned
+            actor.warned = []
+        return result, records
 
     return wrapper
 
@@ -81,7 +81,7 @@ class ClientActor:
         self, setup: Setup | None = None, threads: int | None = None, fraction: float = 0.0, *arrays: AnyArray
     ) -> None:
         self.busy = threading.RLock()
-        self.warned: list[str] = []
+        self.warned: list[WarningRecord] = []
         self.line: transport.LineListener | None = None
         self.threads: tuple[int, int] | None = None
         reuse_memory()
@@ -171,8 +171,8 @@ class ClientActor:
 
     def exchange_apart(self, call: bytes, *beside: np.ndarray) -> tuple[Any, Any]:
         """As ``exchange``, with the sums as a second result, which stays on this node for ``add``."""
-        partial, texts = self.exchange(call, *beside)
-        return (replace(partial, nodes={}), texts), partial.nodes
+        partial, records = self.exchange(call, *beside)
+        return (replace(partial, nodes={}), records), partial.nodes
 
     def add(self, blocks: int, *sums: dict[Node, tuple[np.ndarray, ...]]) -> dict[Node, tuple[Any, ...]]:
         """Add the sums of this node's actors, for a cohort of so many blocks, before they cross the network."""

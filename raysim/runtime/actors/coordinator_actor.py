@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from torch import Tensor
 
+from raysim.core.warning_categories import warn_of
 from raysim.report.events import Event
-from raysim.runtime.actors.actor_pool import warn_of
 from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import local_ray
 from raysim.runtime.conduct import conduct

@@ -20,11 +20,12 @@ from torch import Tensor
 from raysim.channel.at_server.by_kind import by_kind
 from raysim.channel.exchange import Exchange, Partial
 from raysim.core.placement import Placement
+from raysim.core.warning_categories import InfrastructureWarning, warn_of
 from raysim.engine.examples.measured_sets import TEST, EvalResults, chunks
 from raysim.engine.host import Setup
 from raysim.engine.round_plan import RoundPlan, blocks_by_actor
 from raysim.engine.rows.mixing import Mixing
-from raysim.runtime.actors.actor_pool import LOST, ActorPool, warn_of
+from raysim.runtime.actors.actor_pool import LOST, ActorPool
 from raysim.runtime.actors.local_fleet import HostLost, pool_scores
 from raysim.runtime.actors.transport import as_ray_argument
 from raysim.runtime.audit.on_host import Audit
@@ -110,11 +111,11 @@ class RayFleet:
         if hold := exchange.hold:
             self._holders = {ticket: held for ticket, held in self._holders.items() if ticket in hold.wanted}
             self._holders[hold.ticket] = parts
-        for (i, part), (partial, texts) in zip(parts, answers, strict=True):
+        for (i, part), (partial, records) in zip(parts, answers, strict=True):
             self.keeps_rows = self.keeps_rows or partial.keeps
             if partial.keeps:
                 self.owner_N[part.ids_C] = i
-            warn_of(texts)
+            warn_of(records)
         return [partial for partial, _ in answers]
 
     def _move_rows(self, parts: list[tuple[int, RoundPlan]]) -> None:
@@ -208,7 +209,7 @@ class RayFleet:
             return self.pool.get([a.call_and_tell.remote(method, x, s, part, *more) for a, s in busy])
 
         per_actor = self._despite_losses(call)
-        warn_of(text for _, texts in per_actor for text in texts)
+        warn_of(record for _, records in per_actor for record in records)
         return [chunk for of_actor, _ in per_actor for chunk in of_actor]
 
     def find_fault(self, audit: Audit, x_P: Tensor) -> str:
@@ -226,8 +227,8 @@ class RayFleet:
         """See ``LocalFleet``. The first actor does the work, since the coordinator has no GPU."""
         pickled = ray.cloudpickle.dumps(arguments)
         call = lambda: self.pool.get(self.actors[self.pool.present[0]].on_gpu.remote(pickled))
-        result, texts = self._despite_losses(call)
-        warn_of(texts)
+        result, records = self._despite_losses(call)
+        warn_of(records)
         return result
 
     def _despite_losses(self, call: Callable[[], T]) -> T:
@@ -239,7 +240,7 @@ class RayFleet:
                 lost = self._replace_dead(error)
                 if attempt == 2 or self.keeps_rows:
                     raise lost from None
-                warnings.warn(str(lost), stacklevel=2)
+                warnings.warn(str(lost), InfrastructureWarning, stacklevel=2)
         raise AssertionError
 
     def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:

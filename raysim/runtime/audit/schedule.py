@@ -17,6 +17,7 @@ from torch import Tensor, nn
 
 from raysim.core import streams
 from raysim.core.server import Server
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.execution import usual_batch
 from raysim.engine.forms.fused_choice import STAGES, STEP
 from raysim.engine.formulas import as_sgd, declares
@@ -79,7 +80,7 @@ class Auditor:
         if not facts.keeps_form:
             raise NeedsPlainCopies.because(fault, facts.state)
         self._active = False
-        warnings.warn(KEEPS_FORM.format(fault), stacklevel=2)
+        warnings.warn(KEEPS_FORM.format(fault), TrainingWarning, stacklevel=2)
 
     @functools.cached_property
     def _rounds(self) -> list[int]:

@@ -19,6 +19,7 @@ import ray.cloudpickle
 from ray.exceptions import RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
+from raysim.core.warning_categories import records_of, warn_of
 from raysim.files.kept_inputs import Changed
 from raysim.files.on_driver import called_by
 from raysim.runtime.cluster import local_ray
@@ -68,8 +69,7 @@ def _call_pickled(pickled: bytes) -> list[Any]:
         warnings.simplefilter("default")
         with run_in_job():
             result = function()
-    texts = [str(w.message) for w in caught if issubclass(w.category, UserWarning)]
-    return [ray.put(np.frombuffer(_to_pickle(result), np.uint8)), *texts]
+    return [ray.put(np.frombuffer(_to_pickle(result), np.uint8)), *records_of(caught)]
 
 
 def _to_pickle(value: Any) -> bytes:
@@ -113,14 +113,13 @@ class DriverNode:
         key = hashlib.sha256(pickled).digest()
         try:
             known = ray.get(self.actor.cached_result.remote(key))
-            result, *texts = known or ray.get(self.actor.cached_result.remote(key, pickled))
+            result, *records = known or ray.get(self.actor.cached_result.remote(key, pickled))
         except RayTaskError as error:  # only the workers have the files, or the data cannot be pickled
             if not isinstance(error.cause, Changed):
                 with contextlib.suppress(Exception):
                     return function()
             raise error.cause from None
-        for text in texts:
-            warnings.warn(text, stacklevel=2)
+        warn_of(records)
         return ray.cloudpickle.loads(ray.get(result))
 
     def send(self, folder: Path, target: Path) -> None:

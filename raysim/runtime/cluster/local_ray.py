@@ -25,6 +25,7 @@ import ray
 from raysim.core.machine.children import ignore_signal, let_children_end
 from raysim.core.machine.cores import cores
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.engine.machine import memory
 from raysim.files.file_systems import reason
 from raysim.runtime.cluster import ray_internals
@@ -125,7 +126,9 @@ def _start_with_retries(options: dict[str, Any]) -> None:
                     raise
                 why = reason(error)
         if attempt < ATTEMPTS:
-            warnings.warn(f"Ray did not start, so raysim tries again: {why}.", stacklevel=2)
+            warnings.warn(
+                f"Ray did not start, so raysim tries again: {why}.", InfrastructureWarning, stacklevel=2
+            )
             continue
         logs = Path(options.get("_temp_dir", Path(_usual_folder(), "ray")), "session_latest", "logs")
         kept = " until this process ends" if "_temp_dir" in options else ""

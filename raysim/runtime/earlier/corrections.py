@@ -20,6 +20,7 @@ from raysim.channel.abstaining import innermost
 from raysim.core import streams
 from raysim.core.losses import Standardized
 from raysim.core.plugin import Plugin
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.data.augmentations.augmentation import Augmented
 from raysim.devices import Barrier
 from raysim.devices.column import Column
@@ -96,6 +97,7 @@ def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> 
             f"An earlier release of raysim began the run in {place}, in which {fault}. This release computes that "
             "correctly, so the final weights or metrics may differ. To use one method throughout, run its "
             "experiment.yaml again.",
+            ReproducibilityWarning,
             stacklevel=3,
         )
     return _without_statistics(last, ready.P, ready.statistics) if format < 3 and ready.statistics else last

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.data import Loaders, Table
 from raysim.data.common import loading
 from raysim.data.partitions.groups import ByGroup, places_by_name
@@ -54,7 +55,7 @@ def wrong_in_format_6(ready: Prepared) -> Iterator[str]:
     """Yield the faults that a run had, and that do not show in its data."""
     sim = ready.simulation
     if fault := describe_second_sigmoid(ready.network):  # it cannot be corrected within a run
-        warnings.warn(fault, stacklevel=2)
+        warnings.warn(fault, ReproducibilityWarning, stacklevel=2)
     has_metrics = any(isinstance(metric, OfClasses) for metric in sim.evaluation.metrics)
     if has_metrics and find_head(ready.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS):
         yield "metrics took the network's probabilities for logits"

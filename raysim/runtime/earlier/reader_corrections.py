@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Loaders, Table
 from raysim.data.tokens.earlier_text import FAULTS, earlier_readings
 from raysim.runtime.earlier.format_6_clients import data_of_format_6
@@ -59,6 +60,7 @@ def data_to_resume_on(place: Path | str, simulation: Simulation, last: Checkpoin
     warnings.warn(
         f"An earlier release of raysim began the run in {place}, and read its {what} differently ({fault}). The "
         "run continues with that reading. For the corrected one, run its experiment.yaml again.",
+        ReproducibilityWarning,
         stacklevel=2,
     )
     return read
@@ -122,6 +124,7 @@ def with_corrected_data(place: Path | str, then: Origin, now: Origin, fault: str
     warnings.warn(
         f"{began} The run continues on the data as they are read now. To use the same throughout, run its "
         "experiment.yaml again.",
+        ReproducibilityWarning,
         stacklevel=3,
     )
     devices = {name: value for name, value in then["data"].items() if name == "devices"}

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from raysim.channel.transforms import Privacy
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.runtime.earlier.corrections import wrong_in_format_4
 from raysim.runtime.earlier.format_4_training import wrong_in_experiment, wrong_patience
 from raysim.runtime.earlier.format_6_clients import data_of_format_6
@@ -63,6 +64,7 @@ def _warn(where: str, faults: list[str]) -> None:
         warnings.warn(
             f"{where} reuses runs of an earlier release of raysim, in which {'; and '.join(faults)}. Compute them "
             "again with --fresh (in Python: fresh=True).",
+            ReproducibilityWarning,
             stacklevel=2,
         )
 

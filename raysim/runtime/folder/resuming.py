@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from raysim import old_names
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning, ReproducibilityWarning
 from raysim.engine.machine import kernels
 from raysim.files import file_paths
 from raysim.runtime.earlier import corrections, reader_corrections
@@ -79,7 +80,7 @@ def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, ready
     before, here = ({n: v for n, v in o["machine"].items() if n not in ignored} for o in (then, now))
     if changed := kernels.difference(before, here):
         also = f" Its {' and '.join(rounded)} have other last bits here already." if rounded else ""
-        warnings.warn(f"The run in {place}: {changed}{also}", stacklevel=2)
+        warnings.warn(f"The run in {place}: {changed}{also}", ReproducibilityWarning, stacklevel=2)
     return then
 
 
@@ -88,7 +89,7 @@ def warn_of_other_gpus(place: Path | str, then: Origin, now: dict[str, str]) -> 
     # Earlier releases recorded nothing about GPUs, and runs on CPUs record less.
     before = {name: then["machine"][name] for name in now if name in then["machine"]}
     if changed := kernels.difference(before, {name: now[name] for name in before}):
-        warnings.warn(f"The run in {place}: {changed}", stacklevel=2)
+        warnings.warn(f"The run in {place}: {changed}", ReproducibilityWarning, stacklevel=2)
 
 
 def require_same_files(place: Path | str, simulation: Simulation, known: FingerprintCache) -> None:
@@ -128,6 +129,7 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
             f"Finished runs of an earlier release of raysim had other data than this release reads. If the files are "
             f"unchanged, that release misread them ({fault}). Before you compare them with new runs, compute "
             "them again.",
+            ReproducibilityWarning,
             stacklevel=2,
         )
 
@@ -137,7 +139,9 @@ def _fingerprints(simulation: Simulation) -> dict[str, Fingerprint] | None:
         return origin.of_data(*simulation.load()) | origin.of_device_files(simulation.devices)
     except (ConfigError, DataError) as error:
         warnings.warn(
-            f"The data cannot be compared with those that the runs began with: {error}", stacklevel=2
+            f"The data cannot be compared with those that the runs began with: {error}",
+            ReproducibilityWarning,
+            stacklevel=2,
         )
         return None
 
@@ -228,11 +232,13 @@ def _warn_of_losses(
         warnings.warn(
             f"The run in {place} continues from the checkpoint of round {round}, not from "
             f"{', nor from '.join(skipped)}.",
+            InfrastructureWarning,
             stacklevel=4,
         )
     if damage:
         warnings.warn(
             f"{place}/metrics.jsonl is damaged after round {round} ({damage}). It is cut back to the checkpoint of "
             f"that round; {later} lines and what follows them are computed again.",
+            InfrastructureWarning,
             stacklevel=4,
         )

@@ -35,6 +35,7 @@ from pyarrow import ArrowException
 from raysim import old_names
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.engine.machine import kernels
 from raysim.engine.machine.allocator import give_back
 from raysim.files.file_systems import StorageError, advice, reason
@@ -349,6 +350,7 @@ class RunFolder(RunRecord):
             warnings.warn(
                 f"{self.place}/{COHORTS} is not what the run wrote ({error}). The record of the rounds so far is "
                 "lost, unless you restore the file from a copy first.",
+                InfrastructureWarning,
                 stacklevel=2,
             )
             file.unlink(missing_ok=True)
@@ -457,6 +459,7 @@ class RunFolder(RunRecord):
         except (OSError, ArrowException) as error:  # the latter if a probe returns both text and numbers
             warnings.warn(
                 f"{self.path}/metrics.parquet cannot be written: {error}. metrics.jsonl has the same content.",
+                InfrastructureWarning,
                 stacklevel=2,
             )
             return

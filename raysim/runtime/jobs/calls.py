@@ -6,13 +6,13 @@ import contextlib
 import gc
 import threading
 import time
-import warnings
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import WarningRecord, warn_of
 from raysim.engine.host import ClientError
 from raysim.runtime.listeners.events import interruptible
 from raysim.user_code.errors import as_raised, short_traceback
@@ -50,12 +50,11 @@ class Answer:
 
     result: Any = None
     error: BaseException | None = None
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[WarningRecord, ...] = ()
 
     def unpack(self) -> Any:
         """Give the warnings again, and return the result or raise the error."""
-        for text in self.warnings:
-            warnings.warn(text, stacklevel=2)
+        warn_of(self.warnings)
         if self.error is not None:
             raise as_raised(self.error)
         return self.result

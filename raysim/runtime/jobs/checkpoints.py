@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning, WarningRecord
 from raysim.engine.machine.threads import threads
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_systems import reason
@@ -119,7 +120,7 @@ def _save(work: Resumable, target: Path) -> None:
         ConfigError,
         CheckpointError,
     ) as error:  # a full disk, or a rule's state that no file holds
-        warnings.warn(f"A trial has no checkpoint: {reason(error)}.", stacklevel=2)
+        warnings.warn(f"A trial has no checkpoint: {reason(error)}.", InfrastructureWarning, stacklevel=2)
 
 
 def read_facts(root: Path, **kinds: type) -> dict[str, Any]:
@@ -152,13 +153,13 @@ class SingleRun:
         self._watch = watch
         self._log = EventLog(self._on_event)
         self._pauses = lambda: False
-        self._warnings: list[str] = []
+        self._warnings: list[WarningRecord] = []
         self._begun: IncrementalRun | None = None
 
     def _on_event(self, event: Event) -> object:
         self._watch(event)
         if isinstance(event, Warned):  # raised here, the run would catch it again
-            self._warnings.append(event.text)
+            self._warnings.append(event.record)
         return STOP if isinstance(event, RoundDone) and self._pauses() else None
 
     @property
@@ -183,7 +184,7 @@ class SingleRun:
         self._run.coordinator.undoes_rows = self._undoes_rows
         status = self._run.advance().status
         while self._warnings:
-            warnings.warn(self._warnings.pop(0), stacklevel=2)
+            self._warnings.pop(0).warn(stacklevel=2)
         return status != "stopped"
 
     def save(self, root: Path) -> None:

@@ -23,6 +23,7 @@ from raysim import spec
 from raysim.core.machine import portable
 from raysim.core.machine.cores import cores
 from raysim.core.placement import IN_JOB, Placement
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.data import Arrays
 from raysim.engine.machine import gpu_memory
 from raysim.engine.machine.gpu_choice import CORES, RoundTimes, estimate_round
@@ -200,7 +201,9 @@ def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
         if job.asks_for_gpus or job.placement.device == "cpu" or job.share == 0:
             tell(text)
         else:
-            warnings.warn(f"{text} To insist on GPUs, set placement.device=cuda.", stacklevel=2)
+            warnings.warn(
+                f"{text} To insist on GPUs, set placement.device=cuda.", PerformanceWarning, stacklevel=2
+            )
     return hardware
 
 

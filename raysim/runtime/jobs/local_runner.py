@@ -8,6 +8,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import replace
 from time import monotonic
 
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.files.kept_inputs import Changed
 from raysim.runtime.jobs import calls, local_room
 from raysim.runtime.jobs.hardware import ManyRuns
@@ -72,7 +73,7 @@ class LocalRunner(PoolRunner):
         self._held.close()
         text = f"The runs train in this process, one at a time, since {why}. Set concurrent=1 to accept that."
         try:
-            warnings.warn(text, stacklevel=2)
+            warnings.warn(text, PerformanceWarning, stacklevel=2)
         except UserWarning:  # a filter has made it an error, which a search would take for that of a run
             self._tell(text)
 

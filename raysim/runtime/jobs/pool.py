@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning
 from raysim.report.units import duration
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.coordinator import RETRIES
@@ -203,6 +204,7 @@ class Pool(ABC, Generic[P]):
                 warnings.warn(
                     f"No round has ended for {duration(silence)} in {process.call.name}. If it hangs, kill "
                     f"{process.name} with `kill -ABRT`; the run then continues from its checkpoint.",
+                    InfrastructureWarning,
                     stacklevel=2,
                 )
 

@@ -16,6 +16,7 @@ import torch
 from ray.exceptions import RayError
 
 from raysim.core.placement import IN_WORKER
+from raysim.core.warning_categories import records_of
 from raysim.engine.machine import gpu_memory
 from raysim.files.file_systems import reason
 from raysim.runtime.actors.local_fleet import HostLost
@@ -74,8 +75,7 @@ class Worker:
             except (Exception, KeyboardInterrupt) as error:
                 answer = Answer(error=_portable(error))
         ending.flush_files()
-        texts = (str(w.message) for w in caught if issubclass(w.category, UserWarning))
-        return replace(answer, warnings=tuple(dict.fromkeys([*texts, *snapshot.cautions()])))
+        return replace(answer, warnings=(*records_of(caught), *snapshot.cautions()))
 
     def take_beat(self) -> bool:
         """Return whether a round has ended since the last question."""

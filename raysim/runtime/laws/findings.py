@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from raysim import spec
+from raysim.core.warning_categories import TrainingWarning
 from raysim.optimizers import SGD
 from raysim.rules import Averaging
 from raysim.runtime.laws.comparing import MODEL
@@ -121,4 +122,6 @@ def warn_of_broken_laws(simulations: Iterable[Simulation]) -> None:
             findings = list(try_laws(Specimen.of(sim, variables, QUICK), CHEAP))
         for finding in findings:
             if finding.status == "broken" and finding.cure != BY_KEYS:  # other draws are as good
-                warnings.warn(f"{finding} raysim.check(simulation) repeats this check.", stacklevel=2)
+                warnings.warn(
+                    f"{finding} raysim.check(simulation) repeats this check.", TrainingWarning, stacklevel=2
+                )

@@ -74,7 +74,7 @@ class EventLog(Listener):
                 text = str(w.message)
                 if issubclass(w.category, (UserWarning, ResourceWarning)) and text not in self._warned:
                     self._warned.add(text)
-                    self.on_event(Warned(text))
+                    self.on_event(Warned.of(text, w.category))
 
 
 class Listeners(Listener):

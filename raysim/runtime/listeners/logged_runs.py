@@ -19,6 +19,7 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any
 
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import InfrastructureWarning, WarningRecord
 from raysim.files.file_systems import reason
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo
 from raysim.report.ended_run import EndedRun
@@ -95,8 +96,8 @@ class RunLogging(Listener):
             self._loggers.close(error)
 
     def _warn(self) -> None:
-        for text in self._loggers.problems():
-            self._tell(Warned(text))
+        for problem in self._loggers.problems():
+            self._tell(Warned(*problem))
 
 
 class Loggers:
@@ -162,9 +163,10 @@ class Loggers:
             with suppress(ConfigError):  # raised again when the user asks for the figure
                 self._figures[name] = png(figure())
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[WarningRecord]:
         """Return the problems since the last call."""
-        return [text for thread in self._threads.values() if (text := thread.problem())]
+        texts = [thread.problem() for thread in self._threads.values()]
+        return [WarningRecord.of(text, InfrastructureWarning) for text in texts if text]
 
     def close(self, error: BaseException | None = None) -> None:
         """End all runs that have not ended, and wait for the loggers for at most ``WAIT`` seconds.
@@ -369,7 +371,7 @@ def open_loggers(
     name: str,
     facts: Mapping[str, Any],
     place: Path | str | None,
-    tell: Callable[[str], object],
+    tell: Callable[[WarningRecord], object] = WarningRecord.warn,
     *,
     fresh: bool = False,
 ) -> Iterator[Loggers]:
@@ -379,7 +381,7 @@ def open_loggers(
         name: name of the study or sweep.
         facts: configuration of the study or sweep.
         place: folder of the study or sweep.
-        tell: called with a message if a logger fails.
+        tell: called with a warning if a logger fails.
         fresh: whether it starts from scratch in that folder.
     """
     loggers = Loggers(RunInfo(name, facts, name), place, fresh=fresh)
@@ -389,8 +391,8 @@ def open_loggers(
         loggers.close(error)
         raise
     loggers.close()
-    for text in loggers.problems():
-        tell(text)
+    for problem in loggers.problems():
+        tell(problem)
 
 
 def configuration(text: str) -> dict[str, Any]:

@@ -7,13 +7,15 @@ import warnings
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from raysim.core.warning_categories import WarningRecord
+
 
 @contextlib.contextmanager
-def each_warning_once(show: Callable[[str], object] | None = None) -> Iterator[None]:
+def each_warning_once(show: Callable[[WarningRecord], object] | None = None) -> Iterator[None]:
     """Within the context, drop warnings for users whose text has been shown. The user's filters still apply.
 
     Args:
-        show: called with each new text, in place of Python's own display.
+        show: called with each new warning, in place of Python's own display.
     """
     usual, seen = warnings.showwarning, set()
 
@@ -23,7 +25,7 @@ def each_warning_once(show: Callable[[str], object] | None = None) -> Iterator[N
             return
         seen.add(text)
         if is_for_users and show:
-            show(text)
+            show(WarningRecord.of(text, category))
         else:
             usual(message, category, *where, **more)
 

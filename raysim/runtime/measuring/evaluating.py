@@ -20,6 +20,7 @@ from raysim.core import streams
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import PersonalState, Server
 from raysim.core.traits import trait
+from raysim.core.warning_categories import ResultWarning, TrainingWarning
 from raysim.engine.examples.file_array import LazyArray
 from raysim.engine.examples.measured_sets import (
     CLIENTS_TEST,
@@ -103,6 +104,7 @@ class Evaluator:
             if named.accuracy_as in self.directions:
                 warnings.warn(
                     f"The column {named.accuracy_as} holds your metric of that name. Rename it to see the attack's.",
+                    ResultWarning,
                     stacklevel=2,
                 )
         self.ids = _sample(ready)
@@ -199,7 +201,7 @@ class Evaluator:
             ends: given the model's metrics, returns whether the run may end in this round.
         """
         while self._pending_warnings:
-            warnings.warn(self._pending_warnings.pop(0), stacklevel=2)
+            warnings.warn(self._pending_warnings.pop(0), ResultWarning, stacklevel=2)
         if self.ready.network.facts.uncalled and self.settings.function is None:
             return {}, None
         row = self.of_server(server)
@@ -232,6 +234,7 @@ class Evaluator:
                 warnings.warn(
                     f"The {model} models of {count} clients are no longer finite, which counts as an accuracy of 0. "
                     "Try a smaller learning rate.",
+                    TrainingWarning,
                     stacklevel=2,
                 )
         self._warned |= {"undefined", *count_diverged(numbers)}

@@ -14,6 +14,7 @@ from raysim.channel.exchange import Exchange, joined_reports
 from raysim.core.common.unread import why_unread
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.warning_categories import ResultWarning
 from raysim.engine.examples.measured_sets import CLIENTS_TEST, TEST, UNSEEN, VALIDATION, named_sets
 from raysim.engine.host import ClientError
 from raysim.engine.kinds import SERVER
@@ -79,7 +80,7 @@ class FunctionEvaluator(Evaluator):
             row |= columns
         if row.get("accuracy", 0) > 1 + 1e-6 and not self._percent:
             self._percent = True
-            warnings.warn(PERCENT, stacklevel=2)
+            warnings.warn(PERCENT, ResultWarning, stacklevel=2)
         return row
 
     def _test_numbers(self, server: Server) -> dict[str, float]:

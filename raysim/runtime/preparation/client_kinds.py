@@ -13,6 +13,7 @@ from torch import nn
 from raysim.core.interfaces import Dataset
 from raysim.core.kinds import Kind, ModelWithKinds, assign_kinds
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.host import share_initial
 from raysim.engine.kinds import CheckedNetwork, Kinds
 from raysim.engine.layout import Layout
@@ -119,6 +120,7 @@ def kinds_of(sim: Simulation, built: list[BuiltKind], P: int, speed_N: np.ndarra
         warnings.warn(
             f"None of the {len(kind_N)} clients has the network {kinds[int(kinds.clients_G.argmin())].name}, and some "
             f"of the server's weights are never trained. Change {type(sim.model).__name__}.shares.",
+            TrainingWarning,
             stacklevel=3,
         )
     return kinds

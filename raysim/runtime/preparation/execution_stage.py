@@ -10,6 +10,7 @@ from typing import NamedTuple
 from torch import nn
 
 from raysim.core.interfaces import Dataset
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.execution import choose_execution, feasible_forms, forms_to_time
 from raysim.engine.round_plan import (
     Shards,
@@ -106,5 +107,6 @@ def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:
         warnings.warn(
             f"The model's parameter '{unused[0]}' gets no gradient, but the weight decay of {type(sim.rule).__name__} "
             "shrinks it. Freeze it with requires_grad_(False).",
+            TrainingWarning,
             stacklevel=3,
         )

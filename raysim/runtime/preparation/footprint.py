@@ -10,6 +10,7 @@ import math
 import warnings
 from typing import NamedTuple
 
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.examples.measured_sets import examples_in_chunk
 from raysim.engine.machine import memory
 from raysim.engine.round_plan import number_of_blocks
@@ -89,6 +90,7 @@ def check_peak_memory(ready: Prepared, near: int) -> int:
         warnings.warn(
             f"{what} will need about {sum(needed) / 1e9:.1f} GB of memory, and {memory.owner()} has "
             f"{has / 1e9:.1f} GB. {advice}",
+            PerformanceWarning,
             stacklevel=2,
         )
     return int(sum(needed))

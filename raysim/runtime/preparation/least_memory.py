@@ -16,6 +16,7 @@ from raysim.core.local import Local
 from raysim.core.losses import CrossEntropy
 from raysim.core.machine import vectors
 from raysim.core.traits import trait
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.machine import memory
 from raysim.engine.machine.network_size import Size
 from raysim.models.custom import is_users
@@ -111,6 +112,7 @@ def warn_of_step(network: NetworkFunction, dataset: Dataset, local: Local, batch
         warnings.warn(
             f"A step on {_examples(dataset, batch)} may need about {needed / 1e9:,.1f} GB of memory, and "
             f"{memory.owner()} has {memory.physical() / 1e9:.1f} GB. {_advice(batch)}",
+            PerformanceWarning,
             stacklevel=2,
         )
 

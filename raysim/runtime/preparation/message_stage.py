@@ -12,6 +12,7 @@ from raysim.clock.devices import Devices
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import schedules_in, shown
 from raysim.core.traits import trait
+from raysim.core.warning_categories import PrivacyWarning, TrainingWarning, UnusedFieldWarning
 from raysim.engine.layout import Layout
 from raysim.engine.roster import Roster
 from raysim.engine.round_plan import (
@@ -49,13 +50,12 @@ def build_channel(
         client_groups(sim, dataset, shards, layout.P),
         own_rule=not type(sim.rule).__module__.startswith("raysim."),
     )
-    for caution in (
-        *channel.cautions(),
-        *_find_idle_rounds(sim, shards, is_resumed),
-        *planned.cautions(sim, shards.number),
-        *fitting.cautions(sim.selection, shards.number, sim.cohort_size(shards.number)),
-    ):
-        warnings.warn(caution, stacklevel=2)
+    for caution in (*channel.cautions(), *_find_idle_rounds(sim, shards, is_resumed)):
+        warnings.warn(caution, TrainingWarning, stacklevel=2)
+    for caution in planned.cautions(sim, shards.number):
+        warnings.warn(caution, PrivacyWarning, stacklevel=2)
+    for caution in fitting.cautions(sim.selection, shards.number, sim.cohort_size(shards.number)):
+        warnings.warn(caution, UnusedFieldWarning, stacklevel=2)
     return channel
 
 

@@ -18,6 +18,7 @@ from raysim.core.interfaces import Dataset
 from raysim.core.kinds import ModelWithKinds
 from raysim.core.plugin import ConfigError
 from raysim.core.traits import trait
+from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.machine import global_generators
 from raysim.engine.own import generators
 from raysim.engine.own.named_gpu import names_gpu
@@ -92,7 +93,11 @@ def tell_of_plain_copies(sim: Simulation, network: NetworkFunction, is_resumed: 
         )
     if reason and reason != ASKED and not is_resumed:
         how = "It is measured" if sim.local.is_own else "Clients train one after the other"
-        warnings.warn(f"{reason} {how} on plain copies of the model, in the form 'own'.", stacklevel=3)
+        warnings.warn(
+            f"{reason} {how} on plain copies of the model, in the form 'own'.",
+            PerformanceWarning,
+            stacklevel=3,
+        )
 
 
 _LEFT_TO_FUNCTIONS = (

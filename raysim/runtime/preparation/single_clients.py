@@ -14,6 +14,7 @@ from raysim.core import streams
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.optimizer_calls import call_step, initial_state, is_users
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.formulas import needs_loss
 from raysim.engine.layout import Layout
 from raysim.engine.machine import global_generators
@@ -35,7 +36,9 @@ def block_for_optimizer(local: Local, layout: Layout, block: int, form: str, is_
     effect = "So clients train one by one, which is slower."
     if is_resumed:
         effect = f"This run began with blocks of {block} clients, so its results are wrong."
-    warnings.warn(MIXES.format(" or ".join(type(each).__name__ for each in own), effect), stacklevel=2)
+    warnings.warn(
+        MIXES.format(" or ".join(type(each).__name__ for each in own), effect), TrainingWarning, stacklevel=2
+    )
     return block if is_resumed else 1
 
 

@@ -12,6 +12,7 @@ import torch
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import PrivacyWarning, TrainingWarning
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
 from raysim.network.tensors import as_tensor
@@ -56,6 +57,7 @@ def fit_statistics(
         warnings.warn(
             f"{private[0]} also clips and adds noise to the model's '{sent[0]}', which local training changes. Name it "
             "in Simulation.keep to leave it with each client.",
+            PrivacyWarning,
             stacklevel=3,
         )
     elif shared and private:
@@ -63,6 +65,7 @@ def fit_statistics(
             f"{private[0]} also clips and adds noise to the running statistics of the model's layer '{names[0]}', "
             "which evaluation uses. Use nn.GroupNorm instead of batch normalisation, or "
             "Simulation.keep=['*.running_*'], so that each client keeps its own and the server has none.",
+            PrivacyWarning,
             stacklevel=3,
         )
     size = sim.local.batch_size
@@ -72,6 +75,7 @@ def fit_statistics(
             f"{int(np.count_nonzero(alone_N))} of {shards.number} clients have a batch of one example, in which "
             f"the layer '{alone[0]}' sees one value per channel and normalises it to zero. Such steps learn "
             "little. Try another Local.batch_size.",
+            TrainingWarning,
             stacklevel=3,
         )
 

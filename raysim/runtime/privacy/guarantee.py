@@ -20,6 +20,7 @@ from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
 from raysim.channel.watched import EPSILON, EXAMPLE_EPSILON, READ_AT_CLIENT
 from raysim.core.server import PersonalState, Server
+from raysim.core.warning_categories import NoGuaranteeWarning, ResultWarning, UnusedFieldWarning
 from raysim.engine.rows.personal_layers import PersonalLayers
 from raysim.runtime.earlier.format_4_privacy import wrong_epsilon
 from raysim.runtime.prepare import Prepared
@@ -36,9 +37,6 @@ REESTIMATED = (
     "Evaluation.statistics is 'reestimated', which has no effect: it would put means of the training examples into the "
     "model without noise, and epsilon would not hold. Leave it out."
 )
-
-NO_GUARANTEE = "The run has no privacy guarantee"
-"""Begins the warning, so that a search can filter it for trials whose ε is never reported."""
 
 
 class Guarantee:
@@ -61,9 +59,9 @@ class Guarantee:
         """Warn of measurements that are kept out of the global model."""
         simulation = self._ready.simulation
         if self.hides_clients and self._ready.layout.personal:
-            warnings.warn(KEPT, stacklevel=2)
+            warnings.warn(KEPT, ResultWarning, stacklevel=2)
         if self.hides_clients and simulation.evaluation.statistics == "reestimated":
-            warnings.warn(REESTIMATED, stacklevel=2)
+            warnings.warn(REESTIMATED, UnusedFieldWarning, stacklevel=2)
 
     def with_initial_layers(self, server: Server) -> Server:
         """Return the server with initial values in place of the layers that clients keep."""
@@ -99,7 +97,11 @@ class Guarantee:
             reason = self._in_settings[column] or clients.withdrawn.get(column)
             if reason:
                 clients.withdraw((column,), reason)
-                warnings.warn(f"{NO_GUARANTEE}, and {column} is NaN: {reason}.", stacklevel=2)
+                warnings.warn(
+                    f"The run has no privacy guarantee, and {column} is NaN: {reason}.",
+                    NoGuaranteeWarning,
+                    stacklevel=2,
+                )
             state[HOLDS + column] = torch.tensor(not reason and self._holds(before, column))
         return replace(after, state=replace(after.state, privacy=state))
 

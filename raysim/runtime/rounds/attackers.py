@@ -10,6 +10,7 @@ from raysim.channel.sender import hostile_ids
 from raysim.channel.transforms import ALL_ROUNDS, Attack, Transform
 from raysim.core import streams
 from raysim.core.traits import trait
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.round_plan import cohort_ids
 from raysim.experiment import Experiment
 from raysim.selection.fitting import is_uniform
@@ -73,6 +74,7 @@ class Attackers:
                 warnings.warn(
                     f"Simulation.uplink[{place}] attacks from round {rounds.start + 1} to {rounds.stop}, but its "
                     f"Byzantine clients may all miss these rounds. {advice} for more rounds.",
+                    TrainingWarning,
                     stacklevel=2,
                 )
 

@@ -22,6 +22,7 @@ from raysim.clock.kinds import NEVER, require_time
 from raysim.clock.round_clock import RoundClock
 from raysim.core.server import ClockState, Server
 from raysim.core.traits import trait
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.work import Work
 from raysim.rules.client_models import begin
@@ -80,7 +81,7 @@ class RingRounds(TimedRounds):
         schedule = self._schedule(self.times, server.state.clock, online, joins)
         counted_C = ~schedule.lost_N[online.ids_C]
         if not self.enough(int(counted_C.sum())):
-            warnings.warn(ALL_LOST, stacklevel=2)
+            warnings.warn(ALL_LOST, TrainingWarning, stacklevel=2)
             counted_C[:] = False
         plan = online.only(counted_C, self._steps(online))
         late = online.ids_C[~counted_C]

@@ -21,6 +21,7 @@ from raysim.clock.round_clock import RoundClock
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.core.traits import trait
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.round_plan import RoundPlan, Tasks
 from raysim.evaluation.client_names import client_names
 from raysim.privacy.planned import secret_size
@@ -155,7 +156,7 @@ class Rounds:
         if not self.enough(int(online.sum())):
             online[:] = False
             if len(ids) or not trait(self.ready.simulation.selection, "may_choose_nobody", inherited=False):
-                warnings.warn(TOO_FEW, stacklevel=2)
+                warnings.warn(TOO_FEW, TrainingWarning, stacklevel=2)
                 candidates.idle(reach.arrival())  # or all later rounds would find the same clients offline
         if weight is not None:
             weight = weight[online]

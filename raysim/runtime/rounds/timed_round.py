@@ -19,6 +19,7 @@ from raysim.clock.equal_time import equal_time_steps
 from raysim.clock.kinds import require_time
 from raysim.clock.round_clock import RoundClock
 from raysim.core.server import Server, copy_server
+from raysim.core.warning_categories import TrainingWarning
 from raysim.devices.waiting import Barrier
 from raysim.engine.round_plan import RoundPlan, Tasks
 from raysim.runtime.prepare import Prepared
@@ -92,7 +93,7 @@ class TimedRounds(Rounds):
         counted_C, end = (sim.waiting or Barrier()).counted(end_C, lost_C, ids_C, begin)
         arrived_C = counted_C
         if not self.enough(int(counted_C.sum())):
-            warnings.warn(SKIPPED, stacklevel=2)
+            warnings.warn(SKIPPED, TrainingWarning, stacklevel=2)
             arrived_C, counted_C = ~lost_C & (end_C <= end), np.zeros(len(ids_C), bool)
         late_C, unused_C = ~arrived_C, arrived_C & ~counted_C
         began_C = arrived_C | (times.moment(begin_C) < times.moment(end))

@@ -12,6 +12,7 @@ from raysim.core.optimizer_calls import is_users
 from raysim.core.own_code import NOT_ON_ROWS
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.warning_categories import TrainingWarning, UnusedFieldWarning
 from raysim.engine.formulas import is_plain
 from raysim.engine.work import STEPS
 from raysim.rule_fit import warn_of_no_steps
@@ -44,10 +45,12 @@ def check_training(ready: Prepared, clients: Clients | Arrivals, before: Server,
     uses_optimizer = any(work.trains or work.reads_optimizer for work in clients.works)
     if ready.channel.own_rule and not uses_optimizer and not is_plain(sim.local.optimizer):
         warnings.warn(
-            ONLY_GRADIENTS.format(rule=type(sim.rule).__name__, optimizer=sim.local.optimizer), stacklevel=2
+            ONLY_GRADIENTS.format(rule=type(sim.rule).__name__, optimizer=sim.local.optimizer),
+            UnusedFieldWarning,
+            stacklevel=2,
         )
     if (ready.channel.own_rule or is_users(sim.local.optimizer)) and _has_still_statistics(ready, after):
-        warnings.warn(STILL_STATISTICS, stacklevel=2)
+        warnings.warn(STILL_STATISTICS, TrainingWarning, stacklevel=2)
 
 
 def _has_still_statistics(ready: Prepared, server: Server) -> bool:

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from raysim.core.machine import open_files
 from raysim.core.plugin import Plugin
+from raysim.core.warning_categories import ReproducibilityWarning, WarningRecord
 from raysim.engine.machine.allocator import give_back_growth
 from raysim.files import file_paths, kept_inputs
 from raysim.files.kept_inputs import Changed, KeptInputs
@@ -103,14 +104,14 @@ def unlike_variables() -> list[str]:
     return _joined.unlike if _joined else []
 
 
-def cautions() -> list[str]:
+def cautions() -> list[WarningRecord]:
     """Return warnings on variables that differ in this process from those that the job began with."""
     job = _STARTED.get() or _joined
     if job is None:
         return []
     now = job.snapshot.settings() if job.settings else {}
     changed = {place[:2] for place, then in job.settings.items() if repr(now.get(place, then)) != repr(then)}
-    return [
+    texts = [
         f"{name} cannot be sent to other processes, which use the value that an import gives it. If results depend "
         "on it, set it in its module."
         for name in job.unlike
@@ -119,6 +120,7 @@ def cautions() -> list[str]:
         "it, keep it in client.state or pass it as an argument."
         for name in sorted(map(places.name_of, changed))
     ]
+    return [WarningRecord.of(text, ReproducibilityWarning) for text in texts]
 
 
 # ---- the job's own process -------------------------------------------------------------------------------------------
@@ -150,8 +152,8 @@ def taken(root: object, is_single: bool = False) -> Iterator[Snapshot]:
             job.settings = snapshot.settings()
         del objects
         yield snapshot
-        for text in cautions():
-            warnings.warn(text, stacklevel=4)
+        for record in cautions():
+            record.warn(stacklevel=4)
 
 
 def as_job(method: Method) -> Method:

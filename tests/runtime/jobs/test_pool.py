@@ -11,6 +11,7 @@ import warnings
 
 import pytest
 
+from raysim.core.warning_categories import WarningRecord
 from raysim.planning.virtual_clock import VirtualPool, VirtualRunner
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.jobs.calls import Answer
@@ -125,7 +126,7 @@ def test_each_search_keeps_its_own_filters_of_warnings():
         with warnings.catch_warnings():
             warnings.simplefilter(action)
             sleep(runner, 1)
-            Answer(warnings=(action,)).unpack()
+            Answer(warnings=(WarningRecord(action),)).unpack()
 
     with warnings.catch_warnings(record=True) as caught, runner.active():
         runner.each(search, ["always", "ignore"])

@@ -1,0 +1,116 @@
+"""The categories of raysim's warnings, and the form in which a warning passes between processes."""
+
+# An exported predict.py gets a copy of this file, so it imports nothing from raysim.
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterable
+from typing import NamedTuple
+
+
+class RaysimWarning(UserWarning):
+    """The base class of raysim's warnings, except for those about deprecated names."""
+
+
+class DataWarning(RaysimWarning):
+    """Data, a graph or a table of devices may be misread, or a part of them is left out."""
+
+
+class UnusedFieldWarning(RaysimWarning):
+    """A setting has no effect."""
+
+
+class TrainingWarning(RaysimWarning):
+    """Training diverges, skips rounds, or probably does not do what was intended."""
+
+
+class ResultWarning(RaysimWarning):
+    """A metric, a comparison or a saved model is incomplete or may mislead."""
+
+
+class PrivacyWarning(RaysimWarning):
+    """A privacy guarantee is missing, or costs more than it needs to."""
+
+
+class ReproducibilityWarning(RaysimWarning):
+    """Results may not repeat, or stored runs came from other code, data, hardware or releases."""
+
+
+class PerformanceWarning(RaysimWarning):
+    """Work takes a slower path, is repeated, or may not fit into memory."""
+
+
+class InfrastructureWarning(RaysimWarning):
+    """A process, a logger or a storage has failed, or a stored file is damaged."""
+
+
+# ---- cases that raysim itself filters --------------------------------------------------------------------------------
+
+
+class GpuMemoryWarning(PerformanceWarning, ResourceWarning):
+    """Work does not fit on the GPU. Python hides it like any ``ResourceWarning``, unless a run reports it."""
+
+
+class NoGuaranteeWarning(PrivacyWarning):
+    """A private run reports no ε."""
+
+
+class SwitchedOffWarning(UnusedFieldWarning):
+    """A field has no effect, possibly because another field of its part is 0."""
+
+
+class MissingExperimentWarning(ResultWarning):
+    """A stored result is read without its experiment."""
+
+
+# ---- warnings as data ------------------------------------------------------------------------------------------------
+
+
+class WarningRecord(NamedTuple):
+    """A warning with the name of its category, so that it can be pickled or written as JSON."""
+
+    text: str
+    category: str = "UserWarning"
+
+    @classmethod
+    def of(cls, message: object, category: type[Warning]) -> WarningRecord:
+        """Return the record of a warning. Another process may lack other code's categories, so they are not kept."""
+        own = (base.__name__ for base in category.__mro__ if base.__module__ == __name__)
+        return cls(str(message), next(own, "UserWarning"))
+
+    def warn(self, stacklevel: int = 1) -> None:
+        """Issue it as a Python warning."""
+        category = self._category_class()
+        warnings.warn(self.text, category, stacklevel=stacklevel + 1)
+
+    def passes_filters(self) -> bool:
+        """Return whether a progress display prints it, or raise it if a filter makes it an error.
+
+        Only filters that name one of raysim's categories apply, so that ``-W error`` does not end a command.
+        """
+        category = self._category_class()
+        for action, pattern, filtered, *_ in warnings.filters:
+            applies = issubclass(filtered, RaysimWarning) and issubclass(category, filtered)
+            if applies and (pattern is None or pattern.match(self.text)):
+                if action == "error":
+                    raise category(self.text)
+                return action != "ignore"
+        return True
+
+    def _category_class(self) -> type[Warning]:
+        return globals().get(self.category, UserWarning)
+
+
+def records_of(
+    caught: Iterable[warnings.WarningMessage], categories: tuple[type[Warning], ...] = (UserWarning,)
+) -> list[WarningRecord]:
+    """Return the records of those caught warnings that are in these categories, each once."""
+    wanted = (each for each in caught if issubclass(each.category, categories))
+    return list(dict.fromkeys(WarningRecord.of(each.message, each.category) for each in wanted))
+
+
+def warn_of(records: Iterable[WarningRecord]) -> None:
+    """Issue recorded warnings in this process, each once."""
+    for record in dict.fromkeys(records):
+        record.warn(stacklevel=2)
