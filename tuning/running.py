@@ -8,7 +8,7 @@ import itertools
 import warnings
 from collections.abc import Sequence
 
-from raysim.core.warning_categories import ResultWarning, UnusedFieldWarning, WarningRecord
+from raysim.core.warning_categories import ResultWarning, UnusedFieldWarning, WarningRecord, is_fatal_warning
 from raysim.files.kept_inputs import Changed
 from raysim.report.judging import budget_of, rows_of
 from raysim.runtime.jobs import checkpoints
@@ -145,9 +145,9 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
 
 def _as_run(sweep: OpenSweep, key: Key, outcome: Outcome, seconds: float) -> Run:
     values = sweep.search.points[key[0]]
-    if isinstance(outcome, Changed):
-        raise outcome
     if isinstance(outcome, Exception):
+        if isinstance(outcome, Changed) or is_fatal_warning(outcome):
+            raise outcome
         return Run(*key, values, "failed", seconds=seconds, error=error_text(outcome))
     rows = rows_of(outcome)
     if status_of(rows) == "finished":

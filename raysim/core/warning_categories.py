@@ -52,6 +52,10 @@ class GpuMemoryWarning(PerformanceWarning, ResourceWarning):
     """Work does not fit on the GPU. Python hides it like any ``ResourceWarning``, unless a run reports it."""
 
 
+class LoopWarning(PerformanceWarning):
+    """A network cannot train as a stack, so its clients train in a loop."""
+
+
 class NoGuaranteeWarning(PrivacyWarning):
     """A private run reports no ε."""
 
@@ -85,21 +89,29 @@ class WarningRecord(NamedTuple):
         warnings.warn(self.text, category, stacklevel=stacklevel + 1)
 
     def passes_filters(self) -> bool:
-        """Return whether a progress display prints it, or raise it if a filter makes it an error.
-
-        Only filters that name one of raysim's categories apply, so that ``-W error`` does not end a command.
-        """
+        """Return whether a progress display prints it, or raise it if a filter on its category makes it an error."""
         category = self._category_class()
-        for action, pattern, filtered, *_ in warnings.filters:
-            applies = issubclass(filtered, RaysimWarning) and issubclass(category, filtered)
-            if applies and (pattern is None or pattern.match(self.text)):
-                if action == "error":
-                    raise category(self.text)
-                return action != "ignore"
-        return True
+        action = _chosen_action(self.text, category)
+        if action == "error":
+            raise category(self.text)
+        return action != "ignore"
 
     def _category_class(self) -> type[Warning]:
         return globals().get(self.category, UserWarning)
+
+
+def is_fatal_warning(error: object) -> bool:
+    """Return whether this is a warning that a filter on one of raysim's categories has made an error."""
+    return isinstance(error, RaysimWarning) and _chosen_action(str(error), type(error)) == "error"
+
+
+def _chosen_action(text: str, category: type[Warning]) -> str:
+    """Only filters on raysim's categories count, because commands and sweeps must keep running under ``-W error``."""
+    for action, pattern, filtered, *_ in warnings.filters:
+        applies = issubclass(filtered, RaysimWarning) and issubclass(category, filtered)
+        if applies and (pattern is None or pattern.match(text)):
+            return action
+    return "default"
 
 
 def records_of(

@@ -291,6 +291,8 @@ def _experiments() -> Iterator[str]:
         name: getattr(raysim, name)
         for name in ("run", "resume", "check", "serve", "ConfigError", "DataError", "ClientError")
     }
+    categories = [raysim.RaysimWarning, *raysim.RaysimWarning.__subclasses__()]
+    others |= {cls.__name__: cls for cls in categories if cls.__name__ in raysim.__all__}
     others |= {f"flower.{name}": getattr(raysim.flower, name) for name in raysim.flower.__all__}
     yield markdown.paragraph(
         "These are in `raysim` itself. In YAML, the fields of `Simulation` stand at the top of the file, and its "

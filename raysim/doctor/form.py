@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.core.warning_categories import LoopWarning
 from raysim.doctor.finding import Diagnosis
 from raysim.report.units import count_text
 
@@ -44,7 +45,8 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
     elif ready.form == "private":
         what += ": with clipped gradients of single examples, and noise"
     elif ready.form != "fused" and ready.device == "cpu" and execution.precision != "bfloat16":
-        local, failed = simulation.local, any("clients train in a loop" in text for text in texts)
+        local = simulation.local
+        failed = any(each.category is LoopWarning for each in caught)
         if reason := against_fused(ready.network, local, usual_batch(ready.shards, local)):
             what += f", not 'fused': {reason}"
         elif execution.form != "auto":

@@ -14,6 +14,7 @@ import pyarrow as pa
 from raysim.core.interfaces import DataError
 from raysim.data.tables.columns import Numbers, WordColumn, as_column, as_words
 from raysim.data.tables.rows import Rows
+from raysim.files.tables.faults import DATES, Flaw, TableError, TableFault, TableWarning
 from raysim.files.tables.text_tables import MISSING
 from raysim.proposal import names
 
@@ -24,7 +25,6 @@ MOST_WORDS = 100
 TEXT = "free text"
 """The flaw of a column that only ``Table.text`` can read."""
 _SOME = 20  # different values that are categories, whatever they look like
-_DATES = "dates, which networks cannot read"
 _INDEX = re.compile(r"\s*|__index_level_.*|Unnamed: .*")  # as pandas calls a DataFrame's index
 _NUMBER = re.compile(r"\s*[-+$€£¥]*\s*\.?\d[\d.,' ]*([eE][-+]?\d+)?\s*[%$€£¥]?\s*")
 _UNSPACED = re.compile(
@@ -111,32 +111,31 @@ def survey(rows: Rows, name: str, *, first: bool) -> SurveyedColumn:
         with warnings.catch_warnings(record=True) as cautions:
             warnings.simplefilter("always")
             column = SurveyedColumn(name, as_column(rows, name))
-        for caution in (str(caution.message) for caution in cautions):
-            if "is a date" in caution or ("is a number" in caution and len(column.rows_K) > _SOME):
+        for caution in (each.message for each in cautions):
+            if not isinstance(caution, TableWarning) or caution.flaw is None:
+                continue
+            if caution.flaw.has_dates or len(column.rows_K) > _SOME:
                 return _unread(name, caution)
         flaw = _useless(column, first=first)
         if not flaw and column.whole and names.ends(name, (*names.IDS, *names.CODES)):
             column = SurveyedColumn(name, as_words(rows, name), coded=True)
-    except DataError as error:
-        return _refused_column(rows, name, str(error))
+    except TableError as error:
+        return _refused_column(rows, name, error)
     return replace(column, flaw=flaw or _too_many(column))
 
 
-def _unread(name: str, error: str) -> SurveyedColumn:
-    """Return a column that cannot be read, with the cause that a message of ``Table`` gives."""
-    place, _, reason = error.partition(f"column {name!r}")
-    if "is a date" in reason:
-        return SurveyedColumn(name, None, _DATES)
-    flaw = re.split(r"(?<!')\.\s|, but ", reason.lstrip(": ,") or error)[0]
-    if not reason.startswith(":"):  # about no single value
-        return SurveyedColumn(name, None, flaw)
-    line = place.rstrip(", ").rpartition(", ")[2]
-    return SurveyedColumn(name, None, f"{flaw} ({line})", error=error if "number" in flaw else "")
+def _unread(name: str, fault: TableFault) -> SurveyedColumn:
+    """Return a column that cannot be read, with the cause."""
+    flaw = fault.flaw or Flaw(fault.message)
+    cause = flaw.summary
+    if flaw.position:
+        cause += f" ({flaw.position})"
+    return SurveyedColumn(name, None, cause, error=fault.message if flaw.has_amounts else "")
 
 
-def _refused_column(rows: Rows, name: str, error: str) -> SurveyedColumn:
+def _refused_column(rows: Rows, name: str, error: TableError) -> SurveyedColumn:
     """Return a column that ``Table`` refuses; as categories if a few values repeat, such as 0, 1, 2 and "3+"."""
-    if "is a date" in error:
+    if error.flaw and error.flaw.has_dates:
         return _unread(name, error)
     try:
         words = as_words(rows, name)
@@ -170,7 +169,7 @@ def _useless(column: SurveyedColumn, *, first: bool) -> str:
         return ""
     lowest = np.nanmin(column.value_n)
     if names.ends(name, names.TIMES) and lowest > 1e7:  # 20250131, or seconds since 1970
-        return _DATES
+        return DATES.summary
     counting = first and lowest in (0, 1) and (np.diff(column.value_n) == 1).all()
     return (
         "its values name the rows"

@@ -25,6 +25,7 @@ from raysim.data.tables.training_files import held_out_files
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.libsvm_files import LibsvmFile
 from raysim.files.tables.numerals import is_number
+from raysim.files.tables.rows import without_fields
 from raysim.files.tables.sources import Progress, Source
 from raysim.files.tables.text_tables import TextTable
 from raysim.proposal import roles, texts
@@ -339,7 +340,8 @@ def _split_or_share(plan: _Plan, train: Path) -> tuple[dict[str, Any], Dataset]:
             plan.left_out[plan.split.name] = f"it divides the rows, but {_first_sentence(error)}"
             plan.split = None
     try:
-        return _load_table(plan, train, None)
+        with without_fields():
+            return _load_table(plan, train, None)
     except DataError as error:
         raise DataError(f"With the target {plan.y.name!r} ({plan.why}; --target chooses): {error}") from None
 

@@ -11,7 +11,7 @@ import numpy as np
 from raysim.core.interfaces import DataError
 from raysim.data.tables.columns import WordColumn
 from raysim.data.tokenizers import Pretrained
-from raysim.data.tokenizers.pretrained import tokenizer_from
+from raysim.data.tokenizers.pretrained import TokenizerNotLoaded, tokenizer_from
 from raysim.files.folder_names import expanded
 from raysim.proposal import names, roles
 from raysim.proposal.draft import COHORT, Choice, Request, TrainingDraft, cohort
@@ -57,7 +57,7 @@ def fields(columns: Sequence[SurveyedColumn], request: Request) -> dict[str, Any
     try:
         most = min(_LONGEST, tokenizer.loaded().model_max_length)
     except DataError as error:
-        cause = str(error).partition(" Without internet")[0]
+        cause = error.reason if isinstance(error, TokenizerNotLoaded) else error
         raise DataError(
             f"{cause} Without internet access, save the network and its tokenizer elsewhere with save_pretrained, copy "
             "the folder here and give it as --encoder."

@@ -75,6 +75,7 @@ class Ready(Event):
 
     ``form`` and ``block`` describe how clients are trained, ``device`` is the hardware, and ``advice`` suggests faster
     settings. For a large model on CPUs, ``memory`` estimates the run's peak on the coordinator's machine, in bytes.
+    ``on_local_gpu`` says whether the clients train on a GPU without actors.
     """
 
     kind: ClassVar[str] = "prepared"
@@ -88,6 +89,7 @@ class Ready(Event):
     device: str = ""
     advice: list[str] = field(default_factory=list)
     memory: int = 0
+    on_local_gpu: bool = False
 
 
 @dataclass(frozen=True, eq=False)

@@ -301,6 +301,7 @@ def _ready(ready: Prepared, fleet: Any, memory: int, resumed: bool) -> Ready:
         computes(ready, fleet.kernels),
         list(advice(ready, resumed)),
         memory,
+        on_local_gpu=ready.device == "cuda" and not ready.simulation.placement.actors,
     )
 
 

@@ -91,7 +91,7 @@ def run_group(
 
 def advice_in(event: Event) -> list[str]:
     """Return the advice in an event of one of a job's runs, but for that on more GPUs, which the job divides itself."""
-    is_advice = isinstance(event, Ready) and not event.device.startswith("on the GPU")
+    is_advice = isinstance(event, Ready) and not event.on_local_gpu
     return event["advice"] if is_advice else []
 
 

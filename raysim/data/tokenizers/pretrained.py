@@ -96,6 +96,14 @@ class Pretrained(Tokenizer):
         return _read(transformers.AutoTokenizer, str(place), f"{place.absolute()} holds no tokenizer")
 
 
+class TokenizerNotLoaded(DataError):
+    """``transformers`` cannot load a tokenizer. ``reason`` is the message without its advice."""
+
+    def __init__(self, message: str, reason: str = "") -> None:
+        super().__init__(message)
+        self.reason = reason
+
+
 def tokenizer_from(source: str) -> Pretrained:
     """Return the tokenizer that a user names on the command line, by a path or else by its name on the hub."""
     local = expanded(source).exists() or source.startswith((".", "~")) or Path(source).is_absolute()
@@ -129,10 +137,11 @@ def _read(kind: Any, source: Any, wrong: str) -> Any:
     try:
         return kind.from_pretrained(source, trust_remote_code=False)
     except (OSError, ValueError, ImportError) as error:
-        raise DataError(
-            f"{wrong}: {str(error).splitlines()[0]} Without internet access, save it elsewhere with "
-            "tokenizer.save_pretrained(folder), and its network likewise, copy the folder here and set "
-            "Pretrained.folder."
+        reason = f"{wrong}: {str(error).splitlines()[0]}"
+        raise TokenizerNotLoaded(
+            f"{reason} Without internet access, save it elsewhere with tokenizer.save_pretrained(folder), and its "
+            "network likewise, copy the folder here and set Pretrained.folder.",
+            reason,
         ) from error
 
 

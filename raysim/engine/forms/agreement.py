@@ -18,7 +18,7 @@ from raysim.core import streams
 from raysim.core.gpu_arithmetic import Arithmetic, gpu_arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import PerformanceWarning
+from raysim.core.warning_categories import LoopWarning
 from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.forms import Form, Loop
@@ -33,7 +33,13 @@ from raysim.network.tensors import as_tensor
 LOSS, GRADIENT = 1e-3, 1e-2
 """Relative tolerances for a stack: errors are far larger than rounding."""
 PIECE = 1 << 20  # numbers of a gradient that are kept for the comparison; see ``_count_sketch``
-WITHOUT_RULE = "torch has no batching rule for "
+
+
+class Obstacle(NamedTuple):
+    """Why a network cannot train as a stack, and whether that is for lack of a batching rule on this device."""
+
+    text: str
+    lacks_rule: bool = False
 
 
 def failure_on(
@@ -59,7 +65,7 @@ def failure_on(
         x_2P, batch = _two_clients(moved_network, examples)
         Loop(moved_network).gradient(x_2P, batch)[1].cpu()
     except Exception as error:
-        return _reason(error)
+        return _reason(error).text
     return ""
 
 
@@ -90,23 +96,23 @@ def can_stack(network: NetworkFunction, examples: ShardedSet, form: Form, target
         reason = _reason(error)
     finally:
         network.target, network.autocast = here, autocast
-    if reason is None or (target not in ("", here) and reason.startswith(WITHOUT_RULE)):
+    if reason is None or (target not in ("", here) and reason.lacks_rule):
         return True
     warnings.warn(
-        f"This network cannot train as a stack ({reason}): clients train in a loop.",
-        PerformanceWarning,
+        f"This network cannot train as a stack ({reason.text}): clients train in a loop.",
+        LoopWarning,
         stacklevel=3,
     )
     return False
 
 
-def disagreement(network: NetworkFunction, examples: ShardedSet, form: Form) -> str | None:
+def disagreement(network: NetworkFunction, examples: ShardedSet, form: Form) -> Obstacle | None:
     """Return the reason why a network cannot train as a stack, for a warning; None if it can.
 
     With autocast, gradients are not compared with those of single clients.
     """
     if network.hooked:  # a trial may not show it: a hook that clips does nothing to most gradients
-        return f"its parameter '{network.hooked[0]}' has a hook on its gradient"
+        return Obstacle(f"its parameter '{network.hooked[0]}' has a hook on its gradient")
     x_CP, batch = _two_clients(network, examples)
     alone = None if network.autocast else _Alone.of(network, x_CP, batch)
     stack = functools.partial(_in_order, form, x_CP, batch)
@@ -119,11 +125,12 @@ def disagreement(network: NetworkFunction, examples: ShardedSet, form: Form) -> 
         except ConfigError:
             raise
         except Exception as error:  # the network passed its checks, so the stack caused this error
-            return _reason(error) + _where(network, lambda: stack(ORDERS[0]))
+            reason = _reason(error)
+            return Obstacle(reason.text + _where(network, lambda: stack(ORDERS[0])), reason.lacks_rule)
     slow = [re.search(r"aten::\w+", str(w.message)) for w in caught if "performance drop" in str(w.message)]
     if slow:  # vmap falls back to a loop that is slower than ours
         operation = slow[0][0] if slow[0] else "one of its operations"
-        return f"{WITHOUT_RULE}{operation}{_where(network, lambda: stack(ORDERS[0]))}"
+        return _missing_rule(operation + _where(network, lambda: stack(ORDERS[0])))
     if alone is None or all(map(alone.is_close, ORDERS, together)):
         return None
     # Normalisation by a few examples, and ReLUs that switch, amplify rounding until gradients differ by half.
@@ -134,7 +141,7 @@ def disagreement(network: NetworkFunction, examples: ShardedSet, form: Form) -> 
         with network.parameters.unknown(), contextlib.suppress(RuntimeError):
             if alone.is_close(ORDERS[0], alone.distances(ORDERS[0], form.gradient(x_CP, tested))):
                 return None
-    return "its gradients differ from those of a client alone"
+    return Obstacle("its gradients differ from those of a client alone")
 
 
 def _nudge(x_CP: Tensor) -> Tensor:
@@ -151,14 +158,18 @@ def _where(network: NetworkFunction, attempt: Callable[[], Any]) -> str:
     return layer and f", in {layer}"
 
 
-def _reason(error: Exception) -> str:
+def _missing_rule(operation: str) -> Obstacle:
+    return Obstacle(f"torch has no batching rule for {operation}", lacks_rule=True)
+
+
+def _reason(error: Exception) -> Obstacle:
     """The first sentence of an error; torch's advice after it does not apply here."""
     text = str(error).strip() or type(error).__name__
     if missing := re.search(r"(?i)batching rule.*(aten::\w+)", text):
-        return f"{WITHOUT_RULE}{missing[1]}"
+        return _missing_rule(missing[1])
     if ".item()" in text:
-        return "its computation branches on the values of a tensor, which differ between clients"
-    return re.split(r"\.\s+(?=[A-Z])", text.splitlines()[0])[0]
+        return Obstacle("its computation branches on the values of a tensor, which differ between clients")
+    return Obstacle(re.split(r"\.\s+(?=[A-Z])", text.splitlines()[0])[0])
 
 
 ORDERS = ([0, 1], [1, 0], [1])

@@ -11,7 +11,8 @@ dialect.py        separator and header; first_row.py: whether there is a header
 numerals.py       decimal marks, thousands separators, and identifiers that became floats
 writing.py        the one writer of CSV, which keeps text from becoming a formula
 names.py          spellings of a name; endings.py: the kinds of files
+faults.py         errors and warnings that keep their advice about fields of ``Table`` apart
 
-The folder is copied beside an exported predict.py, so it imports nothing of raysim but ``DataError``. A message's last
-sentence begins with "Or" if it names a field of ``Table``: ``rows.without_fields`` removes it for other callers.
+The folder is copied beside an exported predict.py, so it imports nothing of raysim but ``DataError`` and the categories
+of warnings.
 """

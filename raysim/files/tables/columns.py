@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 
 from raysim.core.plugin import DataError
 from raysim.core.warning_categories import DataWarning
+from raysim.files.tables.faults import DATES, Flaw, TableError, TableWarning
 from raysim.files.tables.names import tidy
 from raysim.files.tables.numerals import DIGITS, fits, integer, is_number, lost_digits, number
 from raysim.files.tables.rows import Rows
@@ -149,9 +150,11 @@ def as_column(rows: Rows, name: str) -> Numbers | WordColumn:
     too_large_n = np.abs(numbers.value_n) > _LARGEST
     if too_large_n.any():
         row = int(too_large_n.argmax())
-        raise DataError(
-            f"{rows.place(row, name)}: {numbers.value_n[row]:g} is too large for single precision. Correct it. Or "
-            "leave it empty and set Table.missing."
+        summary = f"{numbers.value_n[row]:g} is too large for single precision"
+        raise TableError(
+            f"{rows.place(row, name)}: {summary}. Correct it.",
+            "Or leave it empty and set Table.missing.",
+            Flaw(summary, rows.position(row)),
         )
     return numbers
 
@@ -178,9 +181,11 @@ def _words(rows: Rows, name: str) -> WordColumn:
         text = values.cast(pa.string())
     except pa.ArrowException:
         row = pc.index(values.is_valid(), True).as_py()
-        raise DataError(
-            f"{rows.place(row, name)}: values of type {values.type} are neither numbers nor words. Split the column "
-            "into several. Or leave it out of Table.features."
+        summary = f"values of type {values.type} are neither numbers nor words"
+        raise TableError(
+            f"{rows.place(row, name)}: {summary}. Split the column into several.",
+            "Or leave it out of Table.features.",
+            Flaw(summary, rows.position(row), has_amounts=True),
         ) from None
     coded = text.combine_chunks().dictionary_encode()
     written = coded.dictionary.to_pylist()
@@ -228,14 +233,14 @@ def _check_identifiers(rows: Rows, column: WordColumn) -> None:
         rounded = long  # a spreadsheet has put zeros in place of the last digits
     if not rounded:
         return
-    said = (
-        f"{rows.place(column.first_row(rounded[0]), column.name)}: {rounded[0]!r} was stored as a float, which drops "
-        "the last digits of long identifiers"
-    )
+    row = column.first_row(rounded[0])
+    place = rows.place(row, column.name)
+    said = f"{rounded[0]!r} was stored as a float, which drops the last digits of long identifiers"
     cure = "Export the column again from its source, as text."
     if harms:
-        raise DataError(f"{said}, so it does not say which one it was. {cure}")
-    warnings.warn(f"{said}, so different ones may count as one. {cure}", DataWarning, stacklevel=3)
+        summary = f"{said}, so it does not say which one it was"
+        raise TableError(f"{place}: {summary}. {cure}", flaw=Flaw(summary, rows.position(row)))
+    warnings.warn(f"{place}: {said}, so different ones may count as one. {cure}", DataWarning, stacklevel=3)
 
 
 def _refuse_mixed(rows: Rows, column: WordColumn) -> None:
@@ -277,9 +282,12 @@ def _refuse_mixed(rows: Rows, column: WordColumn) -> None:
         what, advice = not_a_number(column.words[column.code_n[row]], row)
         if is_text and (~number_k).sum() == 1:
             field = "add it to Table.missing_words if it means a missing value, or "
-    raise DataError(
-        f"{rows.place(row, column.name)}: {column.words[column.code_n[row]][:80]!r} is {what}. {advice}. Or {field}add "
-        "the column to Table.categories if its values are names."
+    word = column.words[column.code_n[row]]
+    summary = f"{word[:80]!r} is {what}"
+    raise TableError(
+        f"{rows.place(row, column.name)}: {summary}. {advice}.",
+        f"Or {field}add the column to Table.categories if its values are names.",
+        Flaw(summary, rows.position(row), has_amounts=not _ERROR.fullmatch(word)),
     )
 
 
@@ -302,33 +310,36 @@ def _warn_of_amounts(rows: Rows, column: WordColumn) -> None:
     words, error = column.words, next(filter(_ERROR.fullmatch, column.words), None)
     if error:
         what = "a spreadsheet's error, but counts as a word. Correct the formula, or empty the cell"
+        flaw = None
     elif all(map(_NAMED_DATE.fullmatch, words)):
         what = "a date, but each counts as a word of its own. Replace dates by numbers, such as days since an event"
+        flaw = DATES
     elif len(words) > 2 and len({match and match[1] for match in map(_AMOUNT.fullmatch, words)}) == 1:
         if not all(map(_AMOUNT.fullmatch, words)):
             return
         what = "a number with a unit or spaces, but each value counts as a word of its own. Write the numbers alone"
+        position = rows.position(column.first_row(words[0]))
+        flaw = Flaw(f"{words[0]!r} is a number with a unit or spaces", position, has_amounts=True)
     else:
         return
     word = error or words[0]
-    warnings.warn(
-        f"{rows.place(column.first_row(word), column.name)}: {word!r} is {what}. Or add the column to "
-        "Table.categories if its values are names.",
-        DataWarning,
-        stacklevel=3,
-    )
+    message = f"{rows.place(column.first_row(word), column.name)}: {word!r} is {what}."
+    field_advice = "Or add the column to Table.categories if its values are names."
+    warnings.warn(TableWarning(message, field_advice, flaw), stacklevel=3)
 
 
 def _dates(rows: Rows, name: str, row: int, value: object) -> DataError:
-    return DataError(
+    return TableError(
         f"{rows.place(row, name)}: {str(value)!r} is a date or time, which networks cannot read. Replace it by a "
-        "number (days since an event) or a word (the weekday). Or leave the column out of Table.features; if it is not "
-        "a date, add it to Table.categories."
+        "number (days since an event) or a word (the weekday).",
+        "Or leave the column out of Table.features; if it is not a date, add it to Table.categories.",
+        DATES,
     )
 
 
 def _empty(rows: Rows, name: str) -> DataError:
-    return DataError(
-        f"{rows.sources[0].name}, column {name!r}, has no value in any row. Fill it in. Or list the other columns in "
-        "Table.features."
+    return TableError(
+        f"{rows.sources[0].name}, column {name!r}, has no value in any row. Fill it in.",
+        "Or list the other columns in Table.features.",
+        Flaw("has no value in any row"),
     )

@@ -25,6 +25,7 @@ from raysim.files.tables.dialect import (
     regularity,
     share_of_numbers,
 )
+from raysim.files.tables.faults import TableError
 from raysim.files.tables.first_row import holds_values
 from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress
@@ -303,9 +304,9 @@ class CsvFile(TextTable):
             yield line, cells
 
     def _unreadable(self, reason: str) -> DataError:
-        return DataError(
-            f"{self.name} cannot be read as CSV in {self.form.encoding}: {reason.strip().rstrip('.')}. Write it again. "
-            "Or set Table.encoding."
+        return TableError(
+            f"{self.name} cannot be read as CSV in {self.form.encoding}: {reason.strip().rstrip('.')}. Write it again.",
+            "Or set Table.encoding.",
         )
 
     def _ragged_error(self, line: int, cells: Sequence[str]) -> DataError:
@@ -326,9 +327,10 @@ class CsvFile(TextTable):
     def _encoding_error(self, line: int, where: str) -> DataError:
         likely = encoding_of(self.file, "utf-8", True, self._progress)
         perhaps = "" if likely == self.form.encoding else f", perhaps {likely!r}"
-        return DataError(
+        return TableError(
             f"{self.name}, line {line}, {where}: not valid {self.form.encoding} text. Save the file with the encoding "
-            f"UTF-8. Or set Table.encoding to the file's encoding{perhaps}."
+            "UTF-8.",
+            f"Or set Table.encoding to the file's encoding{perhaps}.",
         )
 
 

@@ -13,6 +13,7 @@ import pyarrow as pa
 from raysim.core.plugin import DataError
 from raysim.files.tables.decoding import UNDECODED, UNREADABLE, encoding_of, lines
 from raysim.files.tables.dialect import CsvFormat, Record
+from raysim.files.tables.faults import Flaw
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.text_tables import TextTable
 
@@ -38,7 +39,7 @@ class JsonLines(TextTable):
         self._keys, self._records, self._nested = (
             dict[str, int](),
             list[Record](),
-            dict[str, tuple[str, str]](),
+            dict[str, tuple[Flaw, str]](),
         )
         self.form = replace(form, separator=",", decimal=form.decimal if form.strict else ".")
         try:
@@ -126,8 +127,9 @@ class JsonLines(TextTable):
         cells = [""] * len(self._keys)
         for key, value in row.items():
             if isinstance(value, (list, dict)):
-                why = "a list or object is neither a number nor a word. Split it into several keys, or leave it out"
-                self._nested.setdefault(key, (f"{self._unit} {line}", why))
+                why = "a list or object is neither a number nor a word"
+                flaw = Flaw(why, f"{self._unit} {line}", has_amounts=True)
+                self._nested.setdefault(key, (flaw, "Split it into several keys, or leave it out"))
                 value = json.dumps(value, ensure_ascii=False)
             elif isinstance(value, float):
                 self._reals.add(key)

@@ -18,6 +18,7 @@ from raysim.files.tables.arff_files import ArffFile
 from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.endings import EXCEL, JSON_LINES, PARQUET, TABLES
+from raysim.files.tables.faults import TableError
 from raysim.files.tables.formats import format_in, read_beginning
 from raysim.files.tables.json_documents import JsonDocument
 from raysim.files.tables.json_lines import JsonLines
@@ -72,11 +73,8 @@ def without_fields() -> Iterator[None]:
     """Remove the advice about fields of ``Table`` from errors, for callers that have no such fields."""
     try:
         yield
-    except DataError as error:
-        message, _, advice = str(error).rpartition(" Or ")
-        if message and "Table." in advice:
-            raise DataError(message) from None
-        raise
+    except TableError as error:
+        raise DataError(error.message) from None
 
 
 def _parquet_files(folder: Path) -> list[Path]:
@@ -134,9 +132,15 @@ class Rows:
 
     def place(self, row: int, column: str) -> str:
         """Return source, row and column of a value, to begin a message with."""
-        i = int(np.searchsorted(self.start, row, side="right")) - 1
-        source = self.sources[i]
-        return f"{source.name}, {source.place(row - int(self.start[i]))}, column {column!r}"
+        return f"{self.sources[self._source_index(row)].name}, {self.position(row)}, column {column!r}"
+
+    def position(self, row: int) -> str:
+        """Return where a row is in its source, such as "line 18"."""
+        i = self._source_index(row)
+        return self.sources[i].place(row - int(self.start[i]))
+
+    def _source_index(self, row: int) -> int:
+        return int(np.searchsorted(self.start, row, side="right")) - 1
 
     def is_category(self, column: str) -> bool:
         """Return whether the first source declares that a column holds names."""
@@ -159,8 +163,9 @@ class Rows:
         for source in self.sources:
             at = position_of(column, source.names) if source.unusable else None
             if at is not None and source.names[at] in source.unusable:
-                place, why = source.unusable[source.names[at]]
-                raise DataError(f"{source.name}, {place}, column {column!r}: {why}.")
+                flaw, cure = source.unusable[source.names[at]]
+                message = f"{source.name}, {flaw.position}, column {column!r}: {flaw.summary}. {cure}."
+                raise TableError(message, flaw=flaw)
 
 
 def _require_one_width(sources: Sequence[Source]) -> None:

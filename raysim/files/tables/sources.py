@@ -18,6 +18,7 @@ import numpy as np
 import pyarrow as pa
 
 from raysim.core.plugin import DataError
+from raysim.files.tables.faults import Flaw, TableError
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -36,7 +37,7 @@ class Source:
         is_text: whether the format stores values as text, as CSV does.
         only_by_name: columns that are read only if ``Table`` names them; by default they are not features.
         null_words: for each column, words that were read as missing values but may be names, such as NA.
-        unusable: for columns that can be copied but not computed with, the place of the first such value, and why.
+        unusable: for columns that can be copied but not computed with, the flaw and its cure.
         kind: the format, for people to read.
         categories: columns that the format declares to hold names.
         numbered: whether there is no header, so that the columns are called "column 1" and so on.
@@ -47,7 +48,7 @@ class Source:
     is_text: ClassVar[bool] = False
     only_by_name: Collection[str] = ()
     null_words: Mapping[str, Sequence[str]] = MappingProxyType({})
-    unusable: Mapping[str, tuple[str, str]] = MappingProxyType({})
+    unusable: Mapping[str, tuple[Flaw, str]] = MappingProxyType({})
     kind: str = ""
     categories: Collection[str] = ()
     numbered = False
@@ -227,9 +228,10 @@ class FrameSource(Source):
         _, first, usual = present[0]
         row, odd = next(((row, value) for row, value, kind in present if kind != usual), (None, None))
         if row is None:
-            return DataError(
+            return TableError(
                 f"{self.name}, column {name!r}, holds neither text nor 64-bit numbers: {str(error).rstrip('.')}. "
-                f"Convert it, for instance with df[{name!r}].astype(float). Or leave it out of Table.features."
+                f"Convert it, for instance with df[{name!r}].astype(float).",
+                "Or leave it out of Table.features.",
             )
         return DataError(
             f"{self.name}, {self.place(row)}, column {name!r}: the column mixes types, {odd!r} and {first!r}. "

@@ -12,6 +12,7 @@ from typing import Any
 
 from raysim.core.plugin import DataError
 from raysim.files.tables.dialect import ABOVE, CsvFormat, Record, names
+from raysim.files.tables.faults import Flaw, TableError
 from raysim.files.tables.names import position_of
 from raysim.files.tables.numerals import EXACT
 from raysim.files.tables.text_tables import TextTable
@@ -63,9 +64,11 @@ class Workbook(TextTable):
             cells += [""] * (width - len(cells))
         self._records, self.has_reals = sheet.records, sheet.has_reals
         self._find_header()
-        why = "the formula has no stored value. Open the workbook in a spreadsheet program and save it"
+        cure = "Open the workbook in a spreadsheet program and save it"
         self.unusable = {
-            self._columns[at]: (f"row {row}", why) for row, at in reversed(uncomputed) if row > self._header
+            self._columns[at]: (Flaw("the formula has no stored value", f"row {row}"), cure)
+            for row, at in reversed(uncomputed)
+            if row > self._header
         }
 
     def _all(self) -> Iterator[Record]:
@@ -120,9 +123,10 @@ class Workbook(TextTable):
         widest = max((len(heads(title)[0]) for title in naming), default=0)
         naming = [title for title in naming if len(heads(title)[0]) > min(2, widest - 1)]
         if len(naming) > 1:
-            raise DataError(
+            raise TableError(
                 f"{self.name} has the column {y!r} in the sheets {', '.join(map(repr, naming))}. Save the one that you "
-                "mean as a file of its own. Or name it in Table.sheet."
+                "mean as a file of its own.",
+                "Or name it in Table.sheet.",
             )
         return max(naming or self.sheets, key=size, default=None)
 
