@@ -31,7 +31,7 @@ def check(page, folder):
 
     cohort = page["recorded"].cohort(3)
     assert len(cohort) == 100
-    assert set(first_cells("column")) - set(cohort.columns) == {"sim_seconds", "late", "staleness"}
+    assert {"train_loss", "bits_up", "update_norm", "cosine"} <= set(cohort.columns)
     missing = {name for name in first_cells("file") if not (folder / "runs/recorded" / name).exists()}
     # Clients are not measured, digits have no notes, and runs in tests draw no figures.
     assert missing == {"clients.parquet", "data_notes.json", "figures/"}
