@@ -18,7 +18,7 @@ def check(namespace, folder):
         np.testing.assert_allclose(measured, numbers[:, 1:], rtol=0, atol=0.004)
     check_conclusions(namespace["study"])
     run_whole_script(folder)
-    written = sorted(file.name for file in folder.glob("*.png"))
+    written = sorted(file.name for file in folder.glob("tutorial_*.png"))
     assert written == sorted(file.name for file in DOCS.glob("figures/tutorial_*"))
     assert (folder / "runs" / "fedavg-1").is_dir()
 
@@ -37,6 +37,7 @@ def run_whole_script(folder):
         assert printed in code
         code = code.replace(printed, small)
     exec(code, script)
+    assert (folder / "mnist.png").exists()
     assert script["study"].table()["accuracy"].notna().tolist() == [True] * 3
 
 
