@@ -46,7 +46,9 @@ class Averaging(Weighted):
 
     Paper: McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learning of Deep Networks from
     Decentralized Data, 2017, https://arxiv.org/abs/1602.05629; Stich, Local SGD Converges Fast and Communicates
-    Little, 2019, https://arxiv.org/abs/1805.09767.
+    Little, 2019, https://arxiv.org/abs/1805.09767; Hsu, Qi, Brown, Measuring the Effects of Non-Identical Data
+    Distribution for Federated Visual Classification (FedAvgM), 2019, https://arxiv.org/abs/1909.06335; Reddi et al.,
+    Adaptive Federated Optimization (FedAdam, FedYogi, FedAdagrad), 2021, https://arxiv.org/abs/2003.00295.
 
     Args:
         server: server optimiser on the pseudo-gradient -Δ; None adds Δ.
