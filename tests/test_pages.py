@@ -217,6 +217,13 @@ def test_the_first_page_is_short():
     assert len(text(ROOT / "README.md").splitlines()) <= 150
 
 
+def test_guide_and_details_stay_under_90_000_words():
+    """Counted as ``wc -w`` does, with tables and code. The reference from docstrings has no limit."""
+    pages = [*DOCS.glob("*.md"), *DOCS.glob("reference/details/*.md")]
+    words = sum(len(text(page).split()) for page in pages)
+    assert words < 90_000, "Drop a repeated passage or a topic that few need; do not shorten sentences."
+
+
 def test_no_command_could_fetch_the_other_raysim():
     """That name on PyPI belongs to another project. Only pyproject.toml may name extras so."""
     fetches = re.compile(r"""raysim\[|pip install ["']?raysim\b""")
