@@ -63,7 +63,7 @@ def submit(
     ] = None,
     watch: Annotated[bool, typer.Option("--watch", help="Print the run's log until it ends.")] = False,
 ) -> None:
-    """Submit an experiment, study, sweep or probe to a cluster.
+    """Submit an experiment, study, sweep or search of regimes to a cluster.
 
     Prints the id of each job; a study with tune or concurrent is one job, and any other has one for each run.
     --resume continues one.
@@ -213,7 +213,7 @@ def fetch(
         ),
     ] = False,
 ) -> None:
-    """Download the folder of a run, sweep or probe."""
+    """Download the folder of a run, study, sweep or search of regimes."""
     from raysim.files.folder_names import require_folder_name
     from raysim.service import fetching, states
     from raysim.stored.storage import is_url
@@ -301,7 +301,7 @@ def _status_lines(run: ClusterRun) -> list[str]:
     from raysim.service import states
     from raysim.service.submitting import since
 
-    work = run.facts.get("work")  # a sweep or probe
+    work = run.facts.get("work")  # set unless the job is a single run
     rows = [
         (str(work or "run"), run.id),
         ("state", f"{run.state} since {since(run.job)}" if run.job else run.state),

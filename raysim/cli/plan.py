@@ -61,7 +61,7 @@ def plan(
     """Predict an experiment's time, memory and traffic on a cluster.
 
     It measures a few rounds on this machine, and scales them up.
-    Of a study, sweep or probe it gives the runs and hours.
+    For a study, sweep or search of regimes, it predicts the number of runs and the hours.
     """
     from raysim import spec
     from raysim.planning import machines, measuring, predicting

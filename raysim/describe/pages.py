@@ -343,7 +343,7 @@ def _studies() -> Iterator[str]:
     yield from _thing("Sweep", tuning.Sweep)
     yield from _thing("VariantSweep", tuning.VariantSweep)
     yield from ("### AdaptiveSearcher", *members.constructor(tuning.AdaptiveSearcher))
-    yield "## Probes of regimes"
+    yield "## Searches of regimes"
     yield from _part("The block regimes", inner("regimes.regimes_config").RegimesConfig)
     yield from _part("The field steps", inner("regimes.stepsize").Grid)
     yield from ("### The function regimes", *members.function("regimes", inner("regimes").regimes))
