@@ -112,6 +112,11 @@ def test_errors_name_missing_files(kind, tmp_path):
     assert "missing: " in text
     assert "download: true" in text
     assert ("train-images-idx3-ubyte" in text) == (kind in (MNIST, FashionMNIST))
+    theirs = getattr(vision.datasets(), kind.__name__)
+    if kind in (MNIST, FashionMNIST):
+        assert all(theirs.mirrors[0] + name in text.split() for name, _ in theirs.resources)
+    else:
+        assert theirs.url in text.split()
 
 
 def test_one_missing_file(tmp_path):
@@ -139,5 +144,5 @@ def test_failed_download(tmp_path, monkeypatch):
         raise RuntimeError("no network")
 
     monkeypatch.setattr(vision.datasets().MNIST, "download", fail)
-    with pytest.raises(DataError, match="no network"):
+    with pytest.raises(DataError, match=r"no network.* https://\S+/train-images-idx3-ubyte.gz"):
         MNIST(tmp_path, download=True).load()

@@ -15,6 +15,7 @@ _DIGITS = ("zero", "one", "two", "three", "four", "five", "six", "seven", "eight
 class MNIST:
     """The images, uint8 [n, height, width], and labels of one part, from the unpacked files below ``root``."""
 
+    url = "https://ossci-datasets.s3.amazonaws.com/mnist/"
     resources = tuple(
         (f"{part}-{kind}-ubyte.gz", None)
         for part in ("train", "t10k")
@@ -38,6 +39,7 @@ class MNIST:
 class FashionMNIST(MNIST):
     """The same files with other classes."""
 
+    url = "http://fashion-mnist.s3-website.eu-central-1.amazonaws.com/"
     classes = (
         "T-shirt/top",
         "Trouser",
