@@ -85,6 +85,19 @@ def test_figures_are_shown_without_pyplot(kernel):
     assert "image/png" in shown
 
 
+def test_a_study_shows_its_progress_unasked_until_it_is_interrupted(kernel):
+    code = f"""{SMALL}
+import raysim as rs
+rs.Study("s", {{"<b>a": digits(rounds=2), "b": digits(rounds=10**6)}}, concurrent=1).run(None)
+"""
+    found = kernel.run(code, interrupt=lambda content: "1 of 2 runs" in str(content))
+    kinds = [kind for kind, _ in found]
+    assert (kinds.count("display_data"), kinds.count("stream")) == (1, 0)
+    last = [content for kind, content in found if kind == "update_display_data"][-1]["data"]
+    assert last["text/plain"].startswith("1 of 2 runs, stopped")
+    assert "&lt;b&gt;a" in last["text/html"]
+
+
 def test_a_sweep_is_one_output(kernel):
     code = f"""{SMALL}
 import tuning

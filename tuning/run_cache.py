@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import re
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
 
@@ -17,6 +19,8 @@ from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths, with_paths
+from raysim.report.job_events import PhaseChanged, Planned, RunsEnded
+from raysim.report.tables import has_diverged
 from raysim.runtime.earlier.reused_runs import (
     may_be_wrong,
     ran_as_written,
@@ -26,6 +30,7 @@ from raysim.runtime.earlier.reused_runs import (
 from raysim.runtime.folder.run_folder import storable
 from raysim.runtime.jobs.checkpoints import remove_checkpoints
 from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.jobs.reporting import notify, report, report_job, report_start
 from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.jobs.searches import Search, run_searches
 from raysim.runtime.snapshot.snapshot import as_job
@@ -63,9 +68,10 @@ class RunCache:
     Args:
         folder: folder in which ``tried`` has a Parquet file for each run; None stores nothing.
         fresh: remove earlier runs first.
-        tell: called with a line when the first earlier run is used.
+        tell: gets the lines of the jobs that ``run_all`` and papers start.
         shown: the folder's name in messages, if it is the working folder of a URL.
         upload: called when runs have been written.
+        progress: whether those jobs show their progress, as for a study.
 
     Raises:
         ConfigError: the folder cannot be written, or holds other files.
@@ -78,7 +84,9 @@ class RunCache:
         tell: Callable[[str], object] | None = None,
         shown: Path | str | None = None,
         upload: Callable[[], object] = lambda: None,
+        progress: bool | None = False,
     ) -> None:
+        self.progress = progress
         self._upload = upload
         self.folder, self.found, self.fresh, self.tell = folder and folder / "tried", 0, fresh, tell
         self._digests = Digests()
@@ -107,19 +115,24 @@ class RunCache:
             raise self._storage_error(error) from None
 
     @as_job
-    def run_all(self, simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
+    def run_all(self, simulations: Sequence[Simulation], labels: Sequence[str] = ()) -> list[pd.DataFrame]:
         """Return the metrics of experiments, in order, from a job of their own; see ``outcomes``."""
         found: dict[int, Outcome] = {}
+        labels = labels or ["all"] * len(simulations)
 
         def search_of(place: Placement) -> Search:
             own = {i: each for i, each in enumerate(simulations) if each.placement == place}
             runs = list(own.values())
             work = ManyRuns(place, ([each] for each in runs), len(runs), began_on=self.device())
-            return Search(
-                work, lambda runner: found.update(zip(own, self.outcomes(runs, runner), strict=True))
-            )
+            train = functools.partial(self.outcomes, runs, labels=[labels[i] for i in own])
+            return Search(work, lambda runner: found.update(zip(own, train(runner), strict=True)))
 
-        run_searches(map(search_of, dict.fromkeys(each.placement for each in simulations)), self.tell)
+        with report_job("paper", "", self.progress, self.tell):
+            for label, number in Counter(labels).items():
+                report(Planned(label, number))
+                report(PhaseChanged(label, "comparing"))
+            report_start(None)
+            run_searches(map(search_of, dict.fromkeys(each.placement for each in simulations)))
         self.tidy()
         return [metrics_of(found[i]) for i in range(len(simulations))]
 
@@ -129,6 +142,7 @@ class RunCache:
         runner: Runner,
         may_stack: bool = True,
         may_divide: bool = False,
+        labels: Sequence[str] | str = "",
     ) -> list[Outcome]:
         """Return the metrics or the error of each experiment, in order. Only those without stored metrics run.
 
@@ -137,6 +151,7 @@ class RunCache:
             runner: that of the job.
             may_stack: False to train each alone.
             may_divide: as for ``run_stack``.
+            labels: the method of each experiment, or of all, in the job's progress.
 
         Raises:
             ConfigError: an experiment exists only in Python and cannot be stored, or the disk is full.
@@ -145,15 +160,21 @@ class RunCache:
         kept = self._cached_files() if self.folder else {}
         read = {i: self._read(texts[i], each, kept) for i, each in enumerate(simulations) if self.folder}
         found: dict[int, Outcome] = {i: table for i, table in read.items() if table is not None}
-        if found and not self.found and self.tell:
-            self.tell(f"Some runs are taken from {self.shown}; --fresh repeats them.")
+        if found and not self.found:
+            notify(f"Some runs are taken from {self.shown}; --fresh repeats them.")
         self.found += len(found)
+        if isinstance(labels, str):
+            labels = [labels] * len(simulations)
+        for i in found:
+            report(RunsEnded(labels[i], "reused"))
 
         def keep(ended: dict[int, Outcome], _: float) -> None:
             found.update(ended)
             tables = {texts[i]: each for i, each in ended.items() if isinstance(each, pd.DataFrame)}
             if self.folder:
                 self._write(tables, runner.hardware.device_of(simulations[0].placement))
+            for i, each in ended.items():
+                report(RunsEnded(labels[i], _status_of(each)))
 
         # Equal experiments may train side by side, so each needs its own checkpoint.
         identities = [text + "\n" * texts[:i].count(text) for i, text in enumerate(texts)]
@@ -349,3 +370,9 @@ def _metrics(file: Path) -> pd.DataFrame | None:
     except (OSError, MemoryError, ValueError, TypeError, KeyError, ArrowException):
         return None
     return table if "round" in table and {"loss", "bits_up"} & set(table) else None
+
+
+def _status_of(outcome: Outcome) -> str:
+    if isinstance(outcome, Exception):
+        return "failed"
+    return "diverged" if has_diverged(outcome) else "finished"

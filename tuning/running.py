@@ -13,6 +13,7 @@ from raysim.files.kept_inputs import Changed
 from raysim.report.judging import budget_of, rows_of
 from raysim.runtime.jobs import checkpoints
 from raysim.runtime.jobs.calls import error_text
+from raysim.runtime.jobs.reporting import has_listeners, notify, report_warning
 from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.jobs.searches import Search
 from raysim.runtime.listeners.warning_once import each_warning_once
@@ -21,7 +22,6 @@ from raysim.runtime.processes import on_workers
 from . import spaces
 from .definition import Key, SweepDefinition
 from .earlier.runs import warn_of_earlier
-from .population import population
 from .population.stack_runs import Outcome, PlannedRun, Store, run_stack
 from .records import Run, status_of
 from .results.progress import log_runs
@@ -70,14 +70,14 @@ def _run(sweep: OpenSweep, runner: Runner) -> None:
     try:
         with watch, log_runs(watch, sweep.place, sweep.store) as sweep.keep:
             for text in filter(None, describe_unused_placement(definition, hardware.share > 0)):
-                watch.warn(WarningRecord.of(text, UnusedFieldWarning))
+                report_warning(WarningRecord.of(text, UnusedFieldWarning))
             for text in filter(None, (*metric_warnings(definition), describe_substitution(definition))):
-                watch.warn(WarningRecord.of(text, ResultWarning))
+                report_warning(WarningRecord.of(text, ResultWarning))
             warn_of_earlier(definition, sweep.runs)
             if sweep.route_on(hardware) == "tune":
                 _run_in_tune(sweep, runner)
             else:
-                with each_warning_once(watch.warn if watch.has_output else None):
+                with each_warning_once(report_warning if has_listeners() else None):
                     _run_stages(sweep, runner)
     finally:
         sweep.is_over.set()
@@ -105,7 +105,7 @@ def _run_stages(sweep: OpenSweep, runner: Runner) -> None:
 
 
 def _run_batch(sweep: OpenSweep, runner: Runner, batch: list[Proposal]) -> None:
-    stacks = stacks_of(sweep, {proposal.key for proposal in batch}, sweep.watch.once, runner.hardware)
+    stacks = stacks_of(sweep, {proposal.key for proposal in batch}, runner.hardware, explains=True)
     runner.each(functools.partial(_run_stack, sweep, runner), stacks)
 
 
@@ -132,12 +132,10 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
             filter(None, (watch.label, spaces.label(sweep.search.points[trial]), f"seed {seed}"))
         )
 
-    # An adaptive search vectorises runs in every stage, so that is not reported.
-    usual = population.describe_stack([run.simulation for run in runs]) if definition.sampler else ""
     folder = sweep.folder.path if sweep.place or runner.has_workers else None
-    store = Store(keep, folder, lambda line: line != usual and watch.once(line), describe)
+    # An adaptive search vectorises runs in every stage, so that is not reported.
+    store = Store(keep, folder, notify, describe, announces_stacks=not definition.sampler)
     may_divide = definition.sampler is not None and definition.block.chunk > 1
-    watch.report_progress(str(keys), 0.0)
     run_stack(
         runner, runs, store, lambda share: watch.report_progress(str(keys), share, len(keys)), may_divide
     )

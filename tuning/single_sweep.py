@@ -23,6 +23,7 @@ from raysim.report import written_table
 from raysim.report.written_table import Format
 from raysim.runtime.folder.run_folder import storable
 from raysim.runtime.jobs.checkpoints import remove_checkpoints
+from raysim.runtime.jobs.reporting import join_job, report_job, report_start
 from raysim.runtime.jobs.searches import run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.snapshot.snapshot import as_job
@@ -40,7 +41,7 @@ from .field_spaces import require_effect
 from .records import Run
 from .results import table as tables
 from .results.best import Best, NoBest, why_no_best
-from .results.progress import Tally, Watch
+from .results.progress import Watch
 from .results.verdict import Verdict
 from .run_checks import metric_warnings, require_runnable
 from .running import search_of
@@ -175,14 +176,20 @@ class Sweep:
         *,
         resume: bool = False,
         fresh: bool = False,
-        progress: bool = False,
+        progress: bool | None = None,
         tell: Callable[[str], Any] | None = None,
     ) -> Sweep:
         """Run the remaining runs; see ``sweep`` for the arguments."""
         if resume:
             self.keep_earlier_fields()
-        with like_ctrl_c(), self.hold_open(resume, fresh, progress, tell) as opened:
-            run_searches([search_of(opened)], opened.watch.say)
+        with (
+            like_ctrl_c(),
+            report_job("sweep", self.outline.name, progress, tell),
+            self.hold_open(resume, fresh) as opened,
+        ):
+            search = search_of(opened)
+            report_start(self.folder)
+            run_searches([search])
         return self
 
     @contextlib.contextmanager
@@ -190,29 +197,34 @@ class Sweep:
         self,
         resume: bool,
         fresh: bool,
-        progress: bool,
-        tell: Callable[[str], Any] | None,
-        tally: Tally | None = None,
+        progress: bool = False,
+        tell: Callable[[str], Any] | None = None,
+        tally: object = None,
         label: str = "",
         digests: Digests | None = None,
     ) -> Iterator[OpenSweep]:
-        """Lock the folder and take its runs; at the end write the results. See ``Watch`` and ``Records``."""
+        """Lock the folder and take its runs; at the end write the results. See ``Watch`` and ``Records``.
+
+        ``progress`` and ``tell`` apply unless the sweep is part of a running job. ``tally`` has no effect.
+        """
         search = self.search
         definition = search.definition
         require_runnable(definition)
         require_effect(definition.known_experiments(), definition.spaces)  # a stored one still opens
 
         def open_in(folder: Folder, records: resuming.Records | None) -> OpenSweep:
-            watch = Watch(search, self.runs, shown=progress, tell=tell, tally=tally, label=label)
+            watch = Watch(search, self.runs, label)
+            watch.report_stored()
             return OpenSweep(definition, self.runs, folder, records=records, watch=watch, search=search)
 
+        job = join_job("sweep", definition.name, progress, tell)
         if self.folder is None:
-            with tempfile.TemporaryDirectory(prefix="raysim-sweep-") as place:
+            with job, tempfile.TemporaryDirectory(prefix="raysim-sweep-") as place:
                 yield open_in(Folder(Path(place)), None)
             return
         there = Folder(self.folder)
         there.check_resume_options(resume, fresh)
-        with there.hold_lock():
+        with job, there.hold_lock():
             search.restart()
             definition.fits_lengths = True  # unless the runs in the folder say otherwise
             records = resuming.Records(definition, digests)

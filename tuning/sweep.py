@@ -39,7 +39,7 @@ def sweep(
     folder: str | Path | None = "auto",
     resume: bool = False,
     fresh: bool = False,
-    progress: bool = False,
+    progress: bool | None = None,
     tell: Callable[[str], Any] | None = None,
     **options: Any,
 ) -> Any:
@@ -54,7 +54,8 @@ def sweep(
         resume: continue the sweep in that folder, possibly with other values, seeds, samples or more rounds; finished
             runs are not repeated, unless they need more rounds.
         fresh: remove the sweep in that folder first.
-        progress: show a table of the best configurations, and the time left.
+        progress: True shows the progress and prints notices; False shows nothing. None shows the progress in a
+            terminal or notebook, unless ``tell`` is given.
         tell: called with each line instead of printing it.
         **options: the other fields of the block ``sweep``: metric, mode, seeds, variants, ... ``search`` and
             ``scheduler`` also take Ray Tune's objects.

@@ -7,6 +7,7 @@ curves.parquet   the metrics of all runs
 shorter.jsonl    the runs that were finished before the sweep got more rounds
 best.yaml        the experiment of the best configuration
 sweep.png        the figure
+progress.json    how far the sweep has come
 tune/            Ray Tune's own folder, if it was used
 .checkpoints/    without Ray Tune, the state of unfinished runs
 loggers.json     ids of the sweep in loggers
@@ -31,6 +32,7 @@ from raysim.files.file_systems import StorageError
 from raysim.files.folder_names import command
 from raysim.files.locks import lock_file
 from raysim.runtime.jobs import checkpoints
+from raysim.runtime.jobs.progress_file import is_progress_file
 from raysim.runtime.listeners.logged_runs import IDS
 from raysim.stored import owner, storage
 from raysim.stored.manifest import Damaged
@@ -185,6 +187,8 @@ class Folder:
 
     def _is_left_over(self, name: str) -> bool:
         """Return whether a file may be left from a start that failed, or is harmless."""
+        if is_progress_file(self.place, name):
+            return True
         if isinstance(self.place, str):
             if name == owner.FILE:
                 return owner.has_had_owner(self.place)

@@ -14,6 +14,7 @@ from raysim.core.plugin import ConfigError
 from raysim.runtime.idle_workers import Width
 from raysim.runtime.jobs.hardware import ManyRuns
 from raysim.runtime.jobs.local_room import MOST_KINDS
+from raysim.runtime.jobs.reporting import notify
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.simulation import Simulation
 from raysim.stored.effects import Effect, has_effect
@@ -42,7 +43,7 @@ class OpenSweep(ReleasedRoutes):
         runs: those that have ended; ``store`` adds to them.
         folder: its folder, or a temporary one.
         records: those of its configurations; None if it stores nothing.
-        watch: the progress display.
+        watch: reports its progress.
         search: decides on its runs; a new one if not given.
 
     Attributes:
@@ -115,7 +116,9 @@ class OpenSweep(ReleasedRoutes):
             return [([i], None) for i in range(len(keys))]
         if keys not in self._groups:
             experiments = [self.lengths.planned_run(*run) for run in runs]
-            self._groups[keys] = stackable_groups(experiments, [_shared_floats(point) for point, _ in runs])
+            labels = [_shared_floats(point) for point, _ in runs]
+            # With values in its reason, each trial would bring a new notice.
+            self._groups[keys] = stackable_groups(experiments, labels, with_values=False)
         return self._groups[keys]
 
     def store(self, run: Run, *others: Run) -> None:
@@ -126,7 +129,7 @@ class OpenSweep(ReleasedRoutes):
             ended.append(replace(each, device=self.device, length=length))
         self._add(*ended)
 
-    def _add(self, *runs: Run) -> None:
+    def _add(self, *runs: Run, is_reused: bool = False) -> None:
         for run in runs:
             run.is_refinement = self.search.is_refinement(run.key)
         if self._records is not None:
@@ -140,7 +143,7 @@ class OpenSweep(ReleasedRoutes):
                 self.runs[:] = [other for other in self.runs if other.key != run.key]
             self._ended.add(run.key)
             self.runs.append(run)
-            self.watch.report_end(run, len(runs) - shown)
+            self.watch.report_end(run, len(runs) - shown, is_reused)
 
     def ask(self) -> list[Proposal]:
         """Return the runs that the search asks for and the folder lacks. Their results go to ``keep``."""
@@ -152,11 +155,12 @@ class OpenSweep(ReleasedRoutes):
         """Let an adaptive search choose further runs, and take those that the folder has; return whether it goes on."""
         if not self.search.advance():
             return False
+        self.watch.report_stage()
         for trial, seed in (key for key in self.search.due if key not in self._ended):
             point = self.search.points[trial]
             record = self._records and self._records.of_point(point)
             if record and (run := self._spare.get((record.key, seed))):
-                self._add(replace(run, trial=trial, values=point))
+                self._add(replace(run, trial=trial, values=point), is_reused=True)
         return True
 
 
@@ -177,14 +181,12 @@ def _shared_floats(point: Point) -> tuple[float, ...]:
 
 
 def stacks_of(
-    sweep: OpenSweep,
-    wanted: Collection[Key],
-    tell: Callable[[str], object] | None = None,
-    hardware: Hardware = AS_PLACED,
+    sweep: OpenSweep, wanted: Collection[Key], hardware: Hardware = AS_PLACED, explains: bool = False
 ) -> list[Sequence[Key]]:
     """Return some of the due runs in stacks of at most ``chunk``, so that results are stored between them.
 
-    Only a grid on several GPUs has stacks that depend on the hardware, as its rounding does anyway.
+    Only a grid on several GPUs has stacks that depend on the hardware, as its rounding does anyway. With
+    ``explains``, the job reports why runs train alone.
     """
     definition = sweep.definition
     size = definition.block.chunk
@@ -198,9 +200,8 @@ def stacks_of(
     for _, of_seed in itertools.groupby(left, lambda key: key[1]):
         keys = tuple(of_seed)
         for group, reason in sweep.group_runs(keys):
-            if tell and reason and len(group) == 1:
-                cause = reason.partition(" (")[0]  # with its values, each trial would bring a new line
-                tell(f"Some runs train one at a time, which is slower: {cause}.")
+            if explains and reason and len(group) == 1:
+                notify(f"Some runs train one at a time, which is slower: {reason}.")
             stacks += ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
     pieces = divide_stacks(stacks, hardware.most if is_divided else 1)
     return [keys for piece in pieces if (keys := [key for key in piece if key in wanted])]

@@ -216,7 +216,7 @@ def compare_runs(
 
 def _run(study: Study, folder: str, fresh: bool, redo: list[str]) -> None:
     try:
-        study.run(folder, fresh=fresh, tell=typer.echo, redo=redo)
+        study.run(folder, fresh=fresh, redo=redo, progress=True)
     except KeyboardInterrupt as stop:
         typer.echo(stop)
         raise typer.Exit(STOPPED) from None

@@ -129,7 +129,7 @@ def _test(name: str, paper: Paper, size: Size, seeds: int | None, folder: Path, 
 
     typer.echo(f"\n{name}: {paper.about.strip().splitlines()[0]}")
     try:
-        result = paper.run(size, run_cache.RunCache(folder, fresh, typer.echo), seeds)
+        result = paper.run(size, run_cache.RunCache(folder, fresh, progress=True), seeds)
     except KeyboardInterrupt:
         typer.echo("Stopped. Repeat the command to continue.", err=True)
         raise typer.Exit(STOPPED) from None

@@ -102,8 +102,9 @@ def regimes(
         probe = Regimes.from_yaml(text(experiment), overrides, experiment.stem).anchored(beside)
     place = folder or Path("runs") / probe.name
     try:
-        tell = None if quiet else lambda line: typer.echo(line, err=True)
-        probe.run(tell, place, fresh)
+        # In a pipe, the standard output has only the answer.
+        tell = None if quiet or console.is_interactive else lambda line: typer.echo(line, err=True)
+        probe.run(tell, place, fresh, progress=not quiet)
     except KeyboardInterrupt:
         if probe.findings:
             console.print(probe.printed())

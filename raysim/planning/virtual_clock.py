@@ -25,7 +25,7 @@ class VirtualRunner(PoolRunner):
     """
 
     def __init__(self, workers: int, seconds_of: SecondsOf, start_seconds: float = 0.0) -> None:
-        super().__init__(Placement(), Hardware(most=workers), lambda _: None)
+        super().__init__(Placement(), Hardware(most=workers))
         self.pool = VirtualPool(workers, seconds_of, start_seconds)
 
     def now(self) -> float:
@@ -68,7 +68,7 @@ class VirtualPool(Pool[VirtualProcess]):
     """A pool whose clock jumps to the next message; arguments as for ``VirtualRunner``."""
 
     def __init__(self, workers: int, seconds_of: SecondsOf, start_seconds: float) -> None:
-        super().__init__(workers, lambda _: None)
+        super().__init__(workers)
         self.seconds_of = seconds_of
         self.start_seconds = start_seconds
         self._seconds = 0.0

@@ -59,7 +59,7 @@ class RunProgress(Listener):
         self._line_due = 0
         self._drawn = 0.0
         self._bar: TerminalBar | NotebookBar | None = None
-        if shown or (shown is None and _is_watched()):
+        if shown or (shown is None and is_watched()):
             self.console: Any = terminal or console()
             if self.console.is_interactive:
                 self._bar = TerminalBar(self.console, rounds)
@@ -169,7 +169,7 @@ class RunProgress(Listener):
         self.console.print(text, style=style, markup=False, highlight=False, soft_wrap=True)
 
 
-def _is_watched() -> bool:
+def is_watched() -> bool:
     """Return whether output goes to a terminal or a notebook. Bars of several threads would overwrite each other."""
     is_terminal = getattr(sys.stdout, "isatty", bool)()
     return (is_terminal or in_notebook()) and threading.current_thread() is threading.main_thread()

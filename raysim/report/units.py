@@ -219,8 +219,3 @@ def with_spread(name: str, mean: float, sd: float) -> str:
     if decimals > 7:  # too small for plain decimals
         return f"{mean:.3g} ± {sd:.1g} {unit}".rstrip()
     return f"{mean:,.{decimals}f} ± {sd:,.{decimals}f} {unit}".rstrip()
-
-
-def time_left(seconds: float, done: float, rest: float) -> str:
-    """Return ", 40 s left" for the rest of some work, at the speed of what was done in so many seconds; or ""."""
-    return f", {duration(seconds / done * rest)} left" if done > 0 and rest > 0 else ""

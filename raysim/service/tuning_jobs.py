@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
 from raysim import spec
+from raysim.report.events import Event, Waiting
+from raysim.report.job_display import plain_line
+from raysim.report.job_progress import JobProgress
+from raysim.runtime.jobs.reporting import listen_to_jobs
 from raysim.service import job_kinds
 from raysim.simulation import Simulation
 from raysim.stored import storage
@@ -69,7 +74,8 @@ def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
     if kind is job_kinds.STUDY:
         return _study(text, folder, log)
     try:
-        probe = Regimes.from_yaml(text).run(lambda line: log(_event(line), text=line), folder)
+        with _log_events(log):
+            probe = Regimes.from_yaml(text).run(folder=folder)
     except KeyboardInterrupt:
         log("ended", status="stopped")
         return "stopped"
@@ -93,7 +99,8 @@ def _sweep(text: str, overrides: list[str], place: Path | str, log: Log) -> str:
         log(event, progress=f"{len(sweep.runs) - len(sweep.failed)}/{sweep.total} runs", **facts)
 
     try:
-        sweep.run(resume=sweep.exists, tell=lambda line: say(_event(line), text=line))
+        with _log_events(log):
+            sweep.run(resume=sweep.exists)
     except KeyboardInterrupt:
         say("ended", status="stopped")
         return "stopped"
@@ -115,17 +122,9 @@ def _sweep(text: str, overrides: list[str], place: Path | str, log: Log) -> str:
 def _study(text: str, folder: str, log: Log) -> str:
     study, place = Study.from_yaml(text), storage.folder(folder)
     place.remove(STUDY_TABLE)  # until it has ended again
-
-    def say(line: str) -> None:
-        tuning = study.tuning
-        log(
-            _event(line),
-            text=line,
-            progress=f"{len(tuning.runs)}/{tuning.total} runs of tuning" if tuning else "",
-        )
-
     try:
-        study.run(folder, tell=say)
+        with _log_events(log):
+            study.run(folder)
     except KeyboardInterrupt:
         log("ended", status="stopped")
         return "stopped"
@@ -137,8 +136,13 @@ def _study(text: str, folder: str, log: Log) -> str:
     return _end([run.error for run in study.tuning.failed] if study.tuning else [], log)
 
 
-def _event(line: str) -> str:
-    return "waiting" if line.startswith("waiting ") else "progress"
+def _log_events(log: Log) -> AbstractContextManager[None]:
+    def log_event(event: Event, progress: JobProgress) -> None:
+        if line := plain_line(event, progress):
+            kind = "waiting" if isinstance(event, Waiting) else "progress"
+            log(kind, text=line, progress=f"{progress.ended - progress.failed}/{progress.total} runs")
+
+    return listen_to_jobs(log_event)
 
 
 def stored_status(url: str, kind: job_kinds.JobType) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from raysim.core.warning_categories import ResultWarning
 from raysim.report.tables import Runs
 from raysim.report.units import count_text
 from raysim.runtime.earlier.reused_runs import is_up_to_release_7
+from raysim.runtime.jobs.reporting import notify
 from raysim.simulation import Simulation
 from raysim.stored.storage import entries
 from raysim.study import budgets, comparable, earlier_studies, run_folders
@@ -222,7 +223,7 @@ def _derive_variant(start: ComparedVariant, derived: Derived, settings: StudySet
 # ---- once the values are chosen ------------------------------------------------------------------------------------
 
 
-def complete_cells(plan: StudyPlan, labels: Sequence[str], tell: Callable[[str], Any]) -> dict[str, Cell]:
+def complete_cells(plan: StudyPlan, labels: Sequence[str]) -> dict[str, Cell]:
     """Return the cells of some variants and their families, with chosen values, lengths and folders.
 
     The searches of these variants must have ended. A length under a budget may take a pilot run.
@@ -233,7 +234,7 @@ def complete_cells(plan: StudyPlan, labels: Sequence[str], tell: Callable[[str],
             compared = chosen
             if cell.origin is not None:
                 compared = _derive_variant(chosen, cell.origin[1], plan.settings)
-            cells[cell.label] = _complete_cell(plan, cell, compared, tell)
+            cells[cell.label] = _complete_cell(plan, cell, compared)
     if plan.stored is not None:
         runs = [run for cell in cells.values() for run in cell.list_runs(plan.seeds)]
         run_folders.warn_of_earlier(plan.stored, runs)
@@ -256,9 +257,7 @@ def _with_chosen_values(plan: StudyPlan, labels: Sequence[str]) -> dict[str, Com
     }
 
 
-def _complete_cell(
-    plan: StudyPlan, cell: Cell, compared: ComparedVariant, tell: Callable[[str], Any]
-) -> Cell:
+def _complete_cell(plan: StudyPlan, cell: Cell, compared: ComparedVariant) -> Cell:
     """Return a cell with its lengths, and with folders that hold no runs with other values."""
     slug = cell.slug
     if plan.stored is not None:
@@ -268,7 +267,7 @@ def _complete_cell(
         line = f'"{cell.label}" has {rounds} rounds within its budget.'
         if compared.was_fitted:
             line += " Noise and schedules are planned for them."
-        tell(line)
+        notify(line)
     return replace(cell, slug=slug, compared=compared, experiment=compared.experiment(compared.written.seed))
 
 

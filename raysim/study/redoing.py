@@ -5,10 +5,11 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
+from raysim.runtime.jobs.reporting import notify
 from raysim.stored import storage
 from raysim.study import colours, run_folders
 from raysim.study.plan import StudyPlan
@@ -28,9 +29,7 @@ def with_cure(error: StaleRuns, variant: str | None, root: Path | str | None) ->
     )
 
 
-def set_variants_aside(
-    plan: StudyPlan, root: Path | str, redo: Collection[str], tell: Callable[[str], object] | None
-) -> None:
+def set_variants_aside(plan: StudyPlan, root: Path | str, redo: Collection[str]) -> None:
     """Move away the results of some variants or single cells, with those of their ablations and sensitivity."""
     if isinstance(root, str):
         raise ConfigError(
@@ -40,8 +39,10 @@ def set_variants_aside(
     if plan.tuning is not None:
         plan.tuning.require_idle(root / run_folders.TUNING)
     aside = set_aside(root, labels, run_folders.slugs(list(plan.cells)))
-    if aside and tell:
-        tell(f"The earlier results are now in {aside}. If this command is stopped, continue without --redo.")
+    if aside:
+        notify(
+            f"The earlier results are now in {aside}. If this command is stopped, continue without --redo."
+        )
 
 
 def labels_of(redo: Collection[str], names: Mapping[str, str]) -> list[str]:

@@ -5,49 +5,44 @@ from __future__ import annotations
 import functools
 import itertools
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pandas as pd
 
 from raysim.core.plugin import ConfigError
 from raysim.core.warning_categories import ResultWarning
 from raysim.report.headline import caution, intended_column
+from raysim.report.job_events import PhaseChanged, Planned
 from raysim.runtime.folder.resuming import FingerprintCache
 from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.jobs.reporting import notify, report, report_start
 from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.jobs.searches import Search, run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.logged_runs import Loggers, open_loggers
-from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.study import redoing, run_folders, summary, validation
 from raysim.study.kept_code import KeptCode
-from raysim.study.plan import Cell, StudyPlan
+from raysim.study.plan import Cell, PlannedRun, StudyPlan
 from raysim.study.planning import complete_cells
 from raysim.study.results import StudyResults, collect_results, draw_figure
-from raysim.study.study_runs import StudyRuns
+from raysim.study.study_runs import COMPARED, StudyRuns
 from raysim.study.variants import StaleRuns
 
-Tell = Callable[[str], Any]
 
-
-def run_plan(
-    plan: StudyPlan, root: Path | str | None, fresh: bool = False, tell: Tell | None = None
-) -> StudyResults:
+def run_plan(plan: StudyPlan, root: Path | str | None, fresh: bool = False) -> StudyResults:
     """Tune and run what a plan's folder still lacks; see ``Study.run``."""
     name = plan.settings.name
-    _tell_notices(plan, tell or _ignore_line)
+    _report_notices(plan)
     _warn_of_global_model(plan)
     _prepare_folder(plan, root, fresh)
     configuration = {"study.variants": ", ".join(plan.variants()), "study.seeds": plan.seeds}
     with (
         like_ctrl_c(),
-        each_warning_once(),
         open_loggers(name, configuration, root, fresh=fresh) as loggers,
     ):
-        job = _StudyJob(plan, root, loggers, tell)
+        job = _StudyJob(plan, root, loggers)
         try:
             job.run(fresh)
         except KeyboardInterrupt as stop:
@@ -62,15 +57,14 @@ def run_plan(
     return results
 
 
-def read_results(plan: StudyPlan, tell: Tell | None = None) -> StudyResults:
+def read_results(plan: StudyPlan) -> StudyResults:
     """Read the runs that have ended in a plan's folder; see ``Study.read``."""
     root = plan.stored
     assert root is not None, "runs are read from a folder"
-    tell = tell or _ignore_line
-    _tell_notices(plan, tell)
+    _report_notices(plan)
     if plan.tuning is not None:
         plan.tuning.read(run_folders.inside(root, run_folders.TUNING))
-    plan = replace(plan, cells={**plan.cells, **complete_cells(plan, list(plan.variants()), tell)})
+    plan = replace(plan, cells={**plan.cells, **complete_cells(plan, list(plan.variants()))})
     _warn_of_global_model(plan)
     runs: dict[str, list[pd.DataFrame]] = {}
     known: FingerprintCache = {}
@@ -79,12 +73,12 @@ def read_results(plan: StudyPlan, tell: Tell | None = None) -> StudyResults:
         place = run_folders.inside(root, name)
         state = run_folders.state(place)
         if state not in run_folders.ENDED:
-            tell(f"{label}, seed {simulation.seed}: left out: {state}")
+            notify(f"{label}, seed {simulation.seed}: left out: {state}")
             continue
         table = run_folders.read_ended_run(simulation, place, known)
         table.attrs["seed"] = simulation.seed
         runs.setdefault(label, []).append(table)
-        tell(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")
+        notify(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")
     if runs.keys().isdisjoint(plan.variants()):
         missing = len(planned) - sum(map(len, runs.values()))
         raise ConfigError(
@@ -94,13 +88,9 @@ def read_results(plan: StudyPlan, tell: Tell | None = None) -> StudyResults:
     return collect_results(plan, runs)
 
 
-def _ignore_line(line: str) -> None:
-    pass
-
-
-def _tell_notices(plan: StudyPlan, tell: Tell) -> None:
+def _report_notices(plan: StudyPlan) -> None:
     for line in plan.notices:
-        tell(line)
+        notify(line)
 
 
 def _warn_of_global_model(plan: StudyPlan) -> None:
@@ -130,10 +120,9 @@ def _prepare_folder(plan: StudyPlan, root: Path | str | None, fresh: bool) -> No
 class _StudyJob:
     """Runs one search for each variant: its tuning, if it has one, and then the compared runs of its family."""
 
-    def __init__(self, plan: StudyPlan, root: Path | str | None, loggers: Loggers, tell: Tell | None) -> None:
+    def __init__(self, plan: StudyPlan, root: Path | str | None, loggers: Loggers) -> None:
         self._plan = plan
         self._root = root
-        self._tell = tell
         self._completed: dict[str, Cell] = {}
         colours = {name: number for number, name in enumerate(plan.variant_order())}
         self._runs = StudyRuns(
@@ -141,34 +130,39 @@ class _StudyJob:
             labels={label: colours[cell.variant] for label, cell in plan.cells.items()},
             root=root,
             loggers=loggers,
-            tell=self._report_run,
+            is_tuned=plan.tuning is not None,
             code=KeptCode(cell.compared.written for cell in plan.cells.values() if root),
         )
 
     def run(self, fresh: bool) -> None:
         labels = list(self._plan.variants())
         tuning = self._plan.tuning
+        for label in labels:
+            runs = len(self._family(label)) * self._plan.seeds
+            report(Planned(label, runs, COMPARED, method=self._plan.cells[label].variant))
         if tuning is None:
             self._complete_cells(labels)
-            self._runs.read_stored(self._completed_plan().list_runs())
-            run_searches(map(self._build_search, labels), self._tell)
+            for label in labels:
+                self._runs.read_stored(label, self._list_runs(label))
+            report_start(self._root)
+            run_searches(map(self._build_search, labels))
             return
         folder = self._root and run_folders.inside(self._root, run_folders.TUNING)
-        compared_runs = len(self._plan.cells) * self._plan.seeds
-        with tuning.hold_open(folder, fresh, self._tell, further=compared_runs) as searches:
+        with tuning.hold_open(folder, fresh) as searches:
+            report_start(self._root)
             if tuning.varies_loss:  # the metric that the compared runs share then depends on all winners
                 with validation.without_trial_warnings():
                     trials = [
                         replace(self._build_search(label, each), run=each.run)
                         for label, each in searches.items()
                     ]
-                    run_searches(trials, self._tell)
+                    run_searches(trials)
                 searches = {label: replace(each, width=None) for label, each in searches.items()}
             # The folders of variants that are tuned already show whether any hardware is needed.
             self._complete_cells(
                 label for label in labels if tuning.varies_loss or not searches[label].work.runs
             )
-            run_searches(itertools.starmap(self._build_search, searches.items()), self._tell)
+            run_searches(itertools.starmap(self._build_search, searches.items()))
 
     def results(self) -> StudyResults:
         return collect_results(self._completed_plan(), self._runs.by_label())
@@ -178,7 +172,7 @@ class _StudyJob:
 
     def _complete_cells(self, labels: Iterable[str]) -> None:
         due = [label for label in labels if label not in self._completed]
-        self._completed.update(complete_cells(self._plan, due, self._tell or _ignore_line))
+        self._completed.update(complete_cells(self._plan, due))
 
     def _family(self, label: str) -> list[Cell]:
         return [self._completed.get(cell.label, cell) for cell in self._plan.family(label)]
@@ -204,6 +198,7 @@ class _StudyJob:
         run = functools.partial(self._run_variant, label, trials)
         if trials is None:
             return Search(work, run)
+        report(Planned(label, left + ended, COMPARED, stored=ended))
         width = trials.width and replace(trials.width, block="study.tune")
         return Search(ManyRuns.of_all([trials.work, work]), run, is_alone=trials.is_alone, width=width)
 
@@ -213,13 +208,8 @@ class _StudyJob:
             with validation.without_trial_warnings():
                 trials.run(runner)
             self._complete_cells([label])
-        runs = [run for cell in self._family(label) for run in cell.list_runs(self._plan.seeds)]
-        runner.each(lambda run: self._runs.make(runner, *run), runs)
+        report(PhaseChanged(label, "comparing"))
+        runner.each(lambda run: self._runs.make(runner, label, run), self._list_runs(label))
 
-    def _report_run(self, line: str) -> None:
-        """Tell that a compared run has ended, with the time left of a tuned study."""
-        if tuning := self._plan.tuning:
-            tuning.tally.further_ended += 1
-            line += tuning.tally.left()
-        if self._tell:
-            self._tell(line)
+    def _list_runs(self, label: str) -> list[PlannedRun]:
+        return [run for cell in self._family(label) for run in cell.list_runs(self._plan.seeds)]

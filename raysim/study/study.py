@@ -27,6 +27,7 @@ from raysim.report.tables import all_tables
 from raysim.report.units import count_text, is_cost
 from raysim.report.view import Options
 from raysim.report.written_table import Format, write
+from raysim.runtime.jobs.reporting import report_job
 from raysim.runtime.snapshot.snapshot import as_job
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
@@ -343,6 +344,7 @@ class Study:
         fresh: bool = False,
         tell: Callable[[str], Any] | None = None,
         redo: str | Sequence[str] = (),
+        progress: bool | None = None,
     ) -> Study:
         """Tune the variants if that is asked for, and run each with every seed; finished runs are only read.
 
@@ -353,6 +355,8 @@ class Study:
             tell: called with a line for each run that has ended, and first with lines on what is tuned and on GPUs.
             redo: variants to tune and run again, with their ablations, as after a change of their code. Their earlier
                 results move to the sub-folder ``set_aside``.
+            progress: True shows the progress and prints notices; False shows nothing. None shows the progress in a
+                terminal or notebook, unless ``tell`` is given.
 
         Returns:
             The study itself, with its runs.
@@ -366,10 +370,11 @@ class Study:
         root = run_folders.study_root(folder, self.name)
         if isinstance(redo, str):
             redo = [redo]
-        if root is not None and redo:
-            redoing.set_variants_aside(self._edited_results().plan, root, redo, tell)
-        plan = self._renew_plan(stored=None if fresh else root)
-        self._show_results(run_plan(plan, root, fresh=fresh, tell=tell))
+        with report_job("study", self.name, progress, tell):
+            if root is not None and redo:
+                redoing.set_variants_aside(self._edited_results().plan, root, redo)
+            plan = self._renew_plan(stored=None if fresh else root)
+            self._show_results(run_plan(plan, root, fresh=fresh))
         return self
 
     @property
@@ -392,8 +397,9 @@ class Study:
             ConfigError: no run has finished.
         """
         plan = self._renew_plan(stored=run_folders.study_root(folder, self.name))
-        with keep_inputs():  # all sweeps and seeds are compared with one reading of the data
-            self._show_results(read_results(plan, tell))
+        # All sweeps and seeds are compared with one reading of the data.
+        with keep_inputs(), report_job("study", self.name, tell=tell):
+            self._show_results(read_results(plan))
         return self
 
     def experiments(self, pilots_on: Placement | None = None) -> list[tuple[str, str, Simulation]]:

@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import math
 from pathlib import Path
 
 import pandas as pd
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.report import units
+from raysim.report.headline import headline
+from raysim.report.job_events import Ranked, RunsEnded
+from raysim.report.tables import has_diverged
 from raysim.runtime.folder import resuming
 from raysim.runtime.jobs.calls import error_text
+from raysim.runtime.jobs.reporting import report
 from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.listeners.logged_runs import Loggers
-from raysim.simulation import Simulation
 from raysim.stored.manifest import CheckpointError
 from raysim.study import colours, run_folders, summary
 from raysim.study.kept_code import KeptCode
+from raysim.study.plan import PlannedRun
 from raysim.study.variants import naming_variant
+
+COMPARED = "compared"
+"""The ``part`` of these runs in the events of a job."""
 
 
 class StudyRuns:
@@ -28,7 +36,7 @@ class StudyRuns:
         labels: those of its runs, each with the number of its variant's colour.
         root: its folder; None if it has none.
         loggers: its loggers.
-        tell: called with a line for each run.
+        is_tuned: whether its progress shows the results of tuning, in place of these runs' means.
         code: the user's modules.
     """
 
@@ -38,14 +46,14 @@ class StudyRuns:
         labels: dict[str, int],
         root: Path | str | None,
         loggers: Loggers,
-        tell: Callable[[str], object],
+        is_tuned: bool,
         code: KeptCode,
     ) -> None:
         self._name = name
         self._labels = labels
         self._root = root
         self._loggers = loggers
-        self._tell = tell
+        self._is_tuned = is_tuned
         self._code = code
         self._reasons: set[str] = set()
         self._known: resuming.FingerprintCache = {}
@@ -58,36 +66,50 @@ class StudyRuns:
             raise self._errors[0]
         return {label: [tables[seed] for seed in sorted(tables)] for label, tables in self._tables.items()}
 
-    def make(self, runner: Runner, label: str, name: str, simulation: Simulation) -> None:
-        """Make the run with the folder ``name``. If it fails, the others go on.
+    def make(self, runner: Runner, variant: str, run: PlannedRun) -> None:
+        """Make a run of a variant or of its family. If it fails, the others go on.
 
         Raises:
             ConfigError: the run is refused; the message names the variant.
         """
+        label, name, simulation = run
         if simulation.seed in self._tables[label]:
             return
         place = self._root and run_folders.inside(self._root, name)
         named = simulation if place else simulation.replaced(name=name)
+        who = f"{label}, seed {simulation.seed}"
         try:
             with naming_variant(label):
+                is_stored = place and run_folders.state(place) in run_folders.ENDED
                 table = run_folders.metrics(named, place, self._known, self._loggers, runner)
         except (ConfigError, DataError, CheckpointError):
             raise
         except Exception as error:
             self._errors.append(error)
-            self._tell(f"{label}, seed {simulation.seed}: failed\n{error_text(error).rstrip()}")
+            report(RunsEnded(variant, "failed", f"{who}: failed\n{error_text(error).rstrip()}", COMPARED))
             return
         table.attrs["seed"] = simulation.seed
         if place and self._root:
             colours.record(place, self._name, self._labels[label], label, self._code.write(self._root))
-        self._tell(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation, self._reasons)}")
         self._tables[label][simulation.seed] = table
+        if label == variant and not self._is_tuned:
+            self._report_mean(label, headline([table]))
+        status = "diverged" if has_diverged(table) else "finished"
+        text = f"{who}: {summary.ending(table, simulation, self._reasons)}"
+        report(RunsEnded(variant, "reused" if is_stored else status, text, COMPARED))
 
-    def read_stored(self, experiments: list[tuple[str, str, Simulation]]) -> None:
+    def _report_mean(self, label: str, column: str) -> None:
+        tables = self._tables[label].values()
+        mean = sum(float(each[column].iloc[-1]) if column in each else math.nan for each in tables) / len(
+            tables
+        )
+        report(Ranked(label, f"mean {units.label(column)}", mean, units.with_unit(column, mean)))
+
+    def read_stored(self, variant: str, experiments: list[PlannedRun]) -> None:
         """Read the runs that have ended, and refuse folders that do not fit, before any run starts."""
         for label, name, simulation in experiments if self._root else ():
             place = run_folders.inside(self._root or "", name)
             with naming_variant(label):
                 run_folders.require_reusable(simulation, place)
             if run_folders.state(place) in run_folders.ENDED:
-                self.make(Runner(), label, name, simulation)
+                self.make(Runner(), variant, (label, name, simulation))

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
+from raysim.runtime.jobs.reporting import report_job
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.processes import Hardware
 from tests.cluster.fake_cloud import SAID, FakeCloud, node_type
@@ -25,8 +26,8 @@ def run_job(address, folder):
             with open(folder / "killed", "a") as file:
                 print(line, file=file)
 
-    runner = PoolRunner(rs.Placement(address=address), Hardware(most=2), tell)
-    with runner.active():
+    runner = PoolRunner(rs.Placement(address=address), Hardware(most=2))
+    with report_job("sweep", "", tell=tell), runner.active():
         print(SAID, runner.each(lambda _: runner.call(train), range(3)))
 
 

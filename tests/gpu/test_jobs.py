@@ -59,7 +59,7 @@ def choose(monkeypatch):
 
     def choose(experiment, stacks=24, stacked=1, **fields):
         job = ManyRuns(experiment.placement, [[experiment] * stacked] * stacks, stacks * stacked, **fields)
-        return choose_hardware(job, print)
+        return choose_hardware(job)
 
     monkeypatch.setattr(job_hardware, "PoolRunner", lambda *_: runner.Runner())
     return choose

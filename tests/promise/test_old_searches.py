@@ -7,6 +7,7 @@ import pytest
 
 import raysim as rs
 from tests.promise.test_wrong_studies import assert_as_then, study
+from tests.tuning.parts import is_about_trial
 from tuning.population import population
 
 pytestmark = [
@@ -39,7 +40,7 @@ def test_a_stopped_study_goes_on_from_its_trials():
     lines = []
     resumed = study("study").run("stopped", tell=lines.append)
     assert resumed.table()["trials"].tolist() == [16, 16]
-    assert sum(line[0].isdigit() for line in lines) == len(resumed.tuning.runs) - 18
+    assert sum(is_about_trial(line) for line in lines) == len(resumed.tuning.runs) - 18
     for label, runs in before.items():
         assert all(run in resumed.tuning.variants[label].runs for run in runs)
 

@@ -28,6 +28,11 @@ SEEDS = (
 )
 CHANGED = {
     **{f"raysim.{name}: default of progress": PROGRESS for name in ("Simulation.run", "run", "resume")},
+    **{
+        f"{package}.{name}: default of progress": PROGRESS
+        for package in ("tuning", "raysim.tuning")
+        for name in ("sweep", "Sweep.run", "VariantSweep.run")
+    },
     "raysim.tuning.records.Run: default of format": "the format of the release that makes the run",
     "raysim.Result.plot: default of metric": HEADLINE,
     "raysim.Study.plot: default of metric": HEADLINE,

@@ -49,7 +49,7 @@ def test_a_budget_reaches_every_cell_but_not_the_settings():
 def test_completing_cells_leaves_the_plan_as_it_is(tmp_path):
     plan = plan_study(SETTINGS, tmp_path)
     before = dict(plan.cells)
-    assert list(complete_cells(plan, ["b"], tell=print)) == ["b", "b: small"]
+    assert list(complete_cells(plan, ["b"])) == ["b", "b: small"]
     assert all(plan.cells[label] is cell for label, cell in before.items())
     with pytest.raises(FrozenInstanceError):
         plan.cells["a"].compared.written = BASE

@@ -164,7 +164,7 @@ def test_a_study_without_a_folder_runs_every_variant_with_every_seed():
     assert {label: len(runs) for label, runs in got.runs.items()} == {"plain": 2, "slow": 2}
     alone = rs.Simulation.from_yaml(EXPERIMENT).replaced(seed=1).run(None).metrics
     assert got.runs["plain"][1].drop(columns="seconds").equals(alone.drop(columns="seconds"))
-    assert lines[1].startswith("plain, seed 1: loss ")
+    assert lines[1].startswith("2/4  plain, seed 1: loss ")
     losses = [run["loss"].iloc[-1] for run in got.runs["slow"]]
     row = got.table().loc["slow"]
     assert row["loss"] == pytest.approx(pd.Series(losses).mean())
@@ -178,7 +178,7 @@ def test_runs_that_have_ended_are_read_and_interrupted_ones_continued(here, fini
         stop_after(patch, 2, seed=1)
         with pytest.raises(KeyboardInterrupt, match="same command"):
             Study.from_yaml(TEXT).run("out")
-    assert sorted(p.name for p in Path("out").iterdir()) == ["plain-0", "plain-1"]
+    assert sorted(p.name for p in Path("out").iterdir() if p.is_dir()) == ["plain-0", "plain-1"]
     first = Path("out/plain-0/run.json").stat().st_mtime_ns
     again = Study.from_yaml(TEXT).run("out").runs
     assert Path("out/plain-0/run.json").stat().st_mtime_ns == first

@@ -17,8 +17,8 @@ STOP = "stop={client_updates: 8}"
 def test_a_study_says_after_which_rounds_its_runs_ended(tmp_path):
     told = []
     study = Study.from_yaml(TEXT, [STOP], "s").run(tmp_path, tell=told.append)
-    assert told[0].endswith("(client updates reached 8 after round 2)")
-    assert all(line.endswith("(round 2)") for line in told[1:])
+    assert "(client updates reached 8 after round 2)" in told[0]
+    assert all("(round 2)" in line for line in told[1:])
     assert study.table()["round"].tolist() == [2, 2]
     assert "communication rounds" in shown(study.printed())
     again = Study.from_yaml(TEXT, [STOP], "s").run(tmp_path)  # only read

@@ -14,7 +14,7 @@ from scipy import stats
 import raysim as rs
 from raysim.report.paired import paired_difference
 from tests.commands import call
-from tests.tuning.parts import LR, refused
+from tests.tuning.parts import LR, is_about_trial, refused
 from tuning.results.best import why_no_best
 from tuning.search.axes import DECADE
 
@@ -263,7 +263,7 @@ def test_it_resumes_and_grows_and_repeats_nothing(tmp_path):
         lines = []
 
         def tell(line):
-            lines.extend([line] if line[0].isdigit() else [])
+            lines.extend([line] if is_about_trial(line) else [])
             if len(lines) == stop_after:
                 signal.raise_signal(signal.SIGINT)
 

@@ -40,6 +40,11 @@ def tiny(**changes):
     return rs.Simulation(**(fields | changes))
 
 
+def is_about_trial(line):
+    """Whether a line of a study reports a run of its tuning. Those of compared runs name no values."""
+    return line[0].isdigit() and "=" in line
+
+
 def training(optimizer, **changes):
     """The same with another optimiser."""
     return tiny(local=rs.Local(optimizer=optimizer, steps=2, batch_size=8), **changes)

@@ -181,7 +181,7 @@ def confirm_on_ray(loss_of, seconds=120):
     local_ray.start(RAY_WORKERS)
     with contextlib.ExitStack() as stack:
         stack.callback(ray.shutdown)
-        runner = PoolRunner(rs.Placement(), Hardware(most=RAY_WORKERS), print)
+        runner = PoolRunner(rs.Placement(), Hardware(most=RAY_WORKERS))
         calls = Calls(losses.__getitem__, functools.partial(sleep, factor))
         wait = functools.partial(calls.is_divisible, range(round(2 / CHECK_SECONDS)))
         started = set()

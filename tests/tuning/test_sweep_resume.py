@@ -11,11 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.commands import call
-from tests.tuning.parts import interrupt, shown
-from tuning.definition import SweepDefinition
-from tuning.records import Run
-from tuning.results.progress import Watch
-from tuning.search.stages import StagedSearch
+from tests.tuning.parts import interrupt
 from tuning.sweep import Sweep
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -92,31 +88,6 @@ def test_ctrl_c_keeps_what_has_ended(tmp_path, monkeypatch, capsys):
     assert (folder / "trials.parquet").exists()
     resumed(folder, before)
     assert len(calls) == 3 + 10
-
-
-def test_how_far_it_is_and_how_long_it_takes(monkeypatch):
-    now = [100.0]
-    monkeypatch.setattr("time.monotonic", lambda: now[0])
-    definition, runs = SweepDefinition.from_yaml(sized(12)), []
-    rows = [{"round": 60, "loss": 0.5}]
-    runs.append(Run(0, 0, definition.points[0], "finished", rows))
-    lines = []
-    watch = Watch(StagedSearch(definition), runs, tell=lines.append)
-    now[0] += 10
-    for i, status in ((1, "finished"), (2, "diverged")):
-        runs.append(Run(i, 0, definition.points[i], status, rows))
-        watch.report_end(runs[-1])
-    assert [line.split("  ")[0] for line in lines] == ["2/12", "3/12"]
-    assert lines[0].endswith(", 100 s left")  # ten more at 10 s each
-    watch.report_progress("3/0", 0.5)
-    assert watch.progress() == "3 of 12 runs, 1 under way, 1 diverged, 10 s, 34 s left"  # 8.5 at 4 s each
-    watch.gone("3/0")
-    runs.append(Run(3, 0, definition.points[3], "failed", error="Traceback\nodd"))
-    watch.report_end(runs[-1])
-    assert lines[-1] == "batch_size=4: failed, 0 s\nTraceback\nodd"
-    drawn = shown(watch.renderable())
-    assert "so far" in drawn
-    assert "4 of 12 runs, 1 diverged, 1 failed" in drawn
 
 
 @pytest.mark.exhaustive  # tests/cluster/test_troubles.py always stops a sweep and continues it

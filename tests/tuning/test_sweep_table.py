@@ -5,7 +5,6 @@ import pytest
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, defined, interrupt, refused, shown, tiny
-from tuning.results.table import summary_table, table_with_units
 from tuning.sweep import Sweep
 from tuning.tune import runner
 
@@ -38,10 +37,6 @@ def test_the_direction_is_said(metric, better):
     found = tuning.sweep(tiny(rounds=1), {LR: [0.1, 0.2]}, metric=metric, folder=None)
     said = shown(found.printed())
     assert f"final test {metric} ({better} is better)" in said
-    assert "so far" not in said
-    assert "so far" in shown(
-        table_with_units(summary_table(found.runs, found.definition), found.definition, so_far=True)
-    )
 
 
 def test_data_that_is_missing_takes_a_line(tmp_path):

@@ -85,7 +85,7 @@ class Paper:
             seeds: replaces the paper's own number.
         """
         begin = time.monotonic()
-        first, cache = self.experiments(size), cache or RunCache(None)
+        first, cache = self.experiments(size), cache or RunCache(None, progress=None)
         labels, numbers = list(first), range(seeds or self.seeds_at(size))
         require_few("This paper", len(labels), len(numbers))
         if self.studies:
@@ -93,7 +93,8 @@ class Paper:
             tables, stacks = [by_label[label][i] for i in numbers for label in labels], 0
         else:
             every = [first[label].replaced(seed=first[label].seed + i) for i in numbers for label in labels]
-            tables, stacks = cache.run_all(every), len(stackable_groups(every))
+            tables = cache.run_all(every, labels * len(numbers))
+            stacks = len(stackable_groups(every))
         runs: list[Runs] = [dict(zip(labels, tables[i * len(labels) :], strict=False)) for i in numbers]
         findings = [claim.tested(runs) for claim in self.claims]
         return Results(self, runs, findings, stacks, time.monotonic() - begin)

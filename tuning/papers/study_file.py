@@ -12,6 +12,8 @@ import pandas as pd
 
 from raysim import spec
 from raysim.core.plugin import ConfigError
+from raysim.report.job_display import print_line
+from raysim.report.output import console
 from raysim.report.tables import Runs
 from raysim.report.units import is_total
 from raysim.simulation import Simulation
@@ -113,11 +115,13 @@ class StudyFile:
         folder = cache.folder and cache.folder.parent / name
         job = self.read(size, seeds)
         if isinstance(job, Regimes):
-            job.run(cache.tell, folder, cache.fresh)
+            job.run(cache.tell, folder, cache.fresh, cache.progress)
             return _runs_of_winners(job, cache, seeds)
-        job.run(folder, fresh=cache.fresh, tell=cache.tell)
+        job.run(folder, fresh=cache.fresh, tell=cache.tell, progress=cache.progress)
         if cache.tell:
             cache.tell(job.table("text"))
+        elif cache.progress:
+            print_line(console(), job.table("text"))
         return _with_tuning(job)
 
 

@@ -50,11 +50,12 @@ _REASONS = {
 
 
 def stackable_groups(
-    simulations: Sequence[Simulation], labels: Sequence[Hashable] = ()
+    simulations: Sequence[Simulation], labels: Sequence[Hashable] = (), with_values: bool = True
 ) -> list[tuple[list[int], str | None]]:
     """Group experiments, by index, into stacks. Each group comes with the reason why it joins no earlier one.
 
     Experiments with different ``labels`` are known not to share a stack, which saves comparing all pairs.
+    Unless ``with_values``, a reason names only the field that differs.
     """
     groups: list[tuple[list[int], str | None]] = []
     joinable: dict[Hashable, list[list[int]]] = {}
@@ -69,7 +70,7 @@ def stackable_groups(
                 break
         else:
             joinable[label].append([i])
-            groups.append((joinable[label][-1], latest and _difference(latest, simulation)))
+            groups.append((joinable[label][-1], latest and _difference(latest, simulation, with_values)))
             latest = simulation
     return groups
 
@@ -95,11 +96,11 @@ def stackable(simulations: Sequence[Simulation]) -> str | None:
     )
 
 
-def _difference(a: Simulation, b: Simulation) -> str | None:
+def _difference(a: Simulation, b: Simulation, with_values: bool = True) -> str | None:
     """Return a difference of two experiments that a stack cannot have."""
     for path in _paths(a, b):
         if reason := _no_number(path, _at(a, path), _at(b, path)):
-            return reason
+            return reason if with_values else f"{path} differs"
     if a.local.keep_state and not _begin_alike(a, b):
         return "local.optimizer: the state that clients keep begins differently"
     return None

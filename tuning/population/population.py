@@ -82,9 +82,7 @@ def run_group(
         train_to_end(work, first, folder)
         if isinstance(work, StackRun) and work.population.ready.unused:
             tell(work.population.ready.unused)
-        if len(simulations) > 1:
-            tell(describe_stack(simulations))
-        elif watch:
+        if len(simulations) == 1 and watch:
             watch(1.0)
         return [metrics_table(rows, is_personal(first)) for rows in work.curves]
 

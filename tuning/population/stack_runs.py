@@ -56,12 +56,19 @@ class Store:
         folder: for checkpoints; None for none.
         tell: called with notes on how runs train.
         describe: returns the words for a run in messages.
+        announces_stacks: whether these notes say which runs were vectorised.
     """
 
     keep: Callable[[dict[Any, Outcome], float], object]
     folder: Path | None = None
     tell: Tell = lambda _: None
     describe: Callable[[PlannedRun], str] = _describe_run
+    announces_stacks: bool = False
+
+    def announce(self, stack: Sequence[Simulation]) -> None:
+        """Say that runs were vectorised, if that is wanted."""
+        if self.announces_stacks and len(stack) > 1:
+            self.tell(population.describe_stack(stack))
 
 
 def run_stack(
@@ -103,6 +110,7 @@ def run_stack(
         for line in notes:
             store.tell(line)
         if isinstance(tables, list):
+            store.announce(simulations)
             store.keep({run.key: table for run, table in zip(runs, tables, strict=True)}, seconds / len(runs))
         elif len(runs) == 1 and may_divide and _may_succeed_alone(runs[0], tables):
             del tables
@@ -178,7 +186,9 @@ def run_all(
         watch: called with the share of the work that is done, from 0 to 1.
     """
     outcomes: dict[int, Outcome] = {}
-    store = Store(lambda ended, _: outcomes.update(ended), None, tell or (lambda _: None))
+    store = Store(
+        lambda ended, _: outcomes.update(ended), None, tell or (lambda _: None), announces_stacks=True
+    )
     for group, reason in stackable_groups(simulations):
         if reason and len(group) == 1:
             store.tell(f"1 experiment runs by itself: {reason}.")

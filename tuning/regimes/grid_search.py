@@ -20,6 +20,7 @@ from .result import FEW_ROUNDS, Finding, RegimesResult
 from .stepsize import Goal, StepSizeSearch
 from .theory import Theory
 from .value_search import TrialRunner
+from .watch import VariantWatch
 
 FIRST = 32  # the first value is tried for max_rounds / FIRST rounds; later ones follow from the value before
 AIM = 10  # rounds to the target, once rounds are shortened
@@ -39,7 +40,7 @@ class GridSearch:
         self.block = result.block
         self._at = experiments.on_grid
 
-    def run(self, found: Finding, runner: TrialRunner, tell: Callable[[float, str], object]) -> None:
+    def run(self, found: Finding, runner: TrialRunner, watch: VariantWatch) -> None:
         """Search for the learning rate alone at each value, on a grid."""
         block = self.block
         simulation = found.simulation
@@ -49,8 +50,7 @@ class GridSearch:
         before = block.values[0]
         for value in block.values:
             guess *= self._growth(known, before, value)
-            say = functools.partial(tell, value)
-            search, lr = self._search_value(found, value, guess, horizon, runner.run_all, say)
+            search, lr = self._search_value(found, value, guess, horizon, runner.run_all, watch)
             before = value
             if lr is None:
                 found.partly[value] = search.most()
@@ -72,7 +72,7 @@ class GridSearch:
         guess: float,
         horizon: int,
         run_all: Callable[..., list[pd.DataFrame]],
-        tell: Callable[[str], object] | None,
+        watch: VariantWatch,
     ) -> tuple[StepSizeSearch, float | None]:
         """Find the best learning rate at one value; again with shorter rounds, while too few lead to the target."""
         block = self.block
@@ -82,10 +82,11 @@ class GridSearch:
         goal = Goal(block.metric, block.target, block.mode)
         limit = block.max_rounds
         make = functools.partial(self._at, found, value)
+        on_stage = functools.partial(watch.report_grid, value)
         if plans_noise(simulation):  # a shorter run would get less noise
             horizon = block.max_rounds
         while True:
-            search = StepSizeSearch(make, goal, seeds, block.steps, limit, run_all, tell)
+            search = StepSizeSearch(make, goal, seeds, block.steps, limit, run_all, on_stage)
             lr = search.run(guess, horizon)
             steps = self.result.steps_per_round(found, value)
             rounds = math.inf if lr is None else float(search.rounds[lr].mean())

@@ -42,12 +42,13 @@ from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchor_paths
 from raysim.files.folder_names import require_folder_name
 from raysim.report.headline import caution
+from raysim.report.job_events import Planned
 from raysim.report.written_table import WrittenTable
 from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.jobs.reporting import report, report_job, report_start
 from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.jobs.searches import Search, run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
-from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.snapshot.snapshot import as_job
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
@@ -86,6 +87,7 @@ from .theory import Theory, theory
 from .trials import Measure
 from .value_search import COLD, spaces_of
 from .variant_search import VariantSearch, hold_out, reads_test_set
+from .watch import VariantWatch
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -199,6 +201,7 @@ class Regimes:
         tell: Callable[[str], object] | None = None,
         folder: str | Path | None = None,
         fresh: bool = False,
+        progress: bool | None = None,
     ) -> Regimes:
         """Tune every variant at every value, fit the regimes and the laws, and test the laws.
 
@@ -207,6 +210,7 @@ class Regimes:
             folder: path or URL for the runs and results, so that the same call resumes after an interruption; None
                 stores nothing.
             fresh: remove earlier runs first.
+            progress: whether to show the progress, as for a study.
 
         Returns:
             The search itself with its findings, even if it was interrupted.
@@ -214,19 +218,19 @@ class Regimes:
         Raises:
             ConfigError: the experiment's data do not fit the block, or the folder cannot be written.
         """
-        with like_ctrl_c(), each_warning_once():
+        with like_ctrl_c(), report_job("regimes", self.name, progress, tell):
             if folder is None:
-                self._run(RunCache(None), tell)
+                self._run(RunCache(None))
                 return self
             place = storage.as_place(folder)
             files.require_room(place)
             with working_folder(place, ("tried", files.PREDICTED, *owner.PROBE)) as working:
-                self._run(RunCache(working.path, fresh, tell, place, working.store), tell)
+                self._run(RunCache(working.path, fresh, shown=place, upload=working.store))
                 warn_of_earlier_costs(working.path, self.table(), place)
                 files.write_results(working.path, self.result, self.predicted_files())
         return self
 
-    def _run(self, cache: RunCache, tell: Callable[[str], object] | None) -> None:
+    def _run(self, cache: RunCache) -> None:
         findings = {label: self._ready(label, s) for label, s in self.variants.items()}
         # Runs with rare evaluations are repeated in any case.
         is_as_given = all(s.evaluate_every == self._given[k].evaluate_every for k, s in self.variants.items())
@@ -239,24 +243,31 @@ class Regimes:
                 hold_out(self.block, found)
         self.result = RegimesResult(self.name, self.block, on_grid=self._on_grid)
         earlier = EarlierTrials(cache) if is_earlier else None
+        watches = {label: self._watch_variant(label) for label in findings}
+        report_start(cache.shown)
 
         def search(label: str, runner: Runner) -> None:
             found = self.findings[label] = findings[label]
             run_all = functools.partial(
-                cache.outcomes, runner=runner, may_stack=not is_wide(self.block), may_divide=not self._on_grid
+                cache.outcomes,
+                runner=runner,
+                may_stack=not is_wide(self.block),
+                may_divide=not self._on_grid,
+                labels=label,
             )
             variant = VariantSearch(found, self._experiments, run_all, earlier)
-            variant.run(lambda value, line: tell and tell(f"{label}, {self.block.along} {value}: {line}"))
+            variant.run(watches[label])
             steps: list[Callable[[], None]] = [functools.partial(self._judge, found, runner)]
             steps += [variant.fit_laws] if self.block.predict or not self._on_grid else []
             runner.each(lambda step: step(), steps)
+            report(Planned(label, 0))
 
         works = {label: self._work_of(found, cache) for label, found in findings.items()}
         width = width_of(self.block, self._on_grid)
         searches = [
             Search(work, functools.partial(search, label), width=width) for label, work in works.items()
         ]
-        run_searches(searches, tell)
+        run_searches(searches)
         for label in findings:  # in the order in which they were given
             self.findings[label] = self.findings.pop(label)
         cache.tidy()
@@ -277,16 +288,26 @@ class Regimes:
         own = {p: space.encode_value(field_at(found.simulation, p)[1]) for p, space in found.spaces.items()}
         return self._experiments.unplanned(found, value, own, found.simulation.seed, self.block.max_rounds)
 
+    def _watch_variant(self, label: str) -> VariantWatch:
+        planned = {value: self._count_trials(label, value) for value in self.block.values}
+        watch = VariantWatch(label, self.block, planned, tests=TESTS * len(planned))
+        watch.report_plan()
+        return watch
+
+    def _count_trials(self, label: str, value: float) -> int:
+        """Return the usual number of trials that tune a variant at a value."""
+        if self._on_grid:
+            return self.block.steps.log_grid[2]
+        fields = len(self._spaces[label])
+        return self.block.trials_for(fields) + (COLD * fields if value == self.block.values[0] else 0)
+
     def planned_trials(self) -> Iterator[tuple[str, float, Simulation, int]]:
         """Yield each variant's label with each value, its longest experiment there, and the usual number of trials."""
         block = self.block
         for label, simulation in self.variants.items():
             found = Finding(simulation, np.empty(0), spaces=self._spaces[label])
             for value in block.values:
-                more = COLD * len(found.spaces) if value == block.values[0] else 0
-                trials = (
-                    block.steps.log_grid[2] if self._on_grid else block.trials_for(len(found.spaces)) + more
-                )
+                trials = self._count_trials(label, value)
                 trials += RIVALS if value == block.values[-1] and not self._on_grid else 0
                 yield label, value, self._first_run(found, value), trials + TESTS
 
@@ -456,6 +477,7 @@ def regimes(
     *,
     folder: str | Path | None = None,
     fresh: bool = False,
+    progress: bool | None = None,
     **block: Any,
 ) -> Regimes:
     """Tune an experiment along an axis, find its regimes, and predict settings for larger runs.
@@ -465,6 +487,7 @@ def regimes(
         tell: called with a line about each step.
         folder: path or URL for the runs and results, so that the same call resumes; None stores nothing.
         fresh: remove earlier runs first.
+        progress: whether to show the progress, as for a study.
         **block: the fields of the block ``regimes``: along, values, over, target, predict, ...
 
     Returns:
@@ -476,5 +499,5 @@ def regimes(
         with naming_variant(label):
             variants[label] = simulation.replaced(changes)
     return Regimes(built, variants or {name: simulation}, simulation.name or "regimes").run(
-        tell, folder, fresh
+        tell, folder, fresh, progress
     )

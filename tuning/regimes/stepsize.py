@@ -129,7 +129,7 @@ class StepSizeSearch:
         grid: the grid of learning rates.
         limit: maximum number of rounds.
         run_all: returns the metrics of experiments, in order.
-        tell: called with a line about each step.
+        on_stage: called with the search after each stage, and with its learning rates and rounds.
     """
 
     make: Make
@@ -138,7 +138,7 @@ class StepSizeSearch:
     grid: Grid
     limit: int
     run_all: Callable[[Sequence[Simulation]], list[pd.DataFrame]]
-    tell: Callable[[str], object] | None = None
+    on_stage: Callable[[StepSizeSearch, list[float], int], object] | None = None
     rounds: dict[float, np.ndarray] = field(default_factory=dict)  # rounds to the target, for each seed
     tables: dict[float, list[pd.DataFrame]] = field(default_factory=dict)
     trials: int = 0
@@ -227,11 +227,5 @@ class StepSizeSearch:
             self._horizons[rate] = horizon
             own = tables[i * len(self.seeds) : (i + 1) * len(self.seeds)]
             self.tables[rate], self.rounds[rate] = own, np.array([self.goal.rounds(t) for t in own])
-        if self.tell:
-            best = self.best()
-            outcome = (
-                "none yet" if best is None else f"best {best:.3g}, {self.rounds[best].mean():.1f} rounds"
-            )
-            self.tell(
-                f"{len(rates)} learning rates from {min(rates):.3g} to {max(rates):.3g}, {horizon} rounds: {outcome}"
-            )
+        if self.on_stage:
+            self.on_stage(self, rates, horizon)

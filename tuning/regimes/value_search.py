@@ -139,7 +139,7 @@ class ValueSearch:
         stored: Sequence[TrialRequest] = (),
     ) -> None:
         self.ranked: list[Trial] = []
-        self._block = block
+        self.block = block
         self._measure = Measure(block)
         self._sampler = sampler
         self._max_trials = max_trials
@@ -178,9 +178,7 @@ class ValueSearch:
         best = self.ranked[0]
         if math.isinf(best.score):
             return f"{count}: none has a result yet"
-        return (
-            f"{count}: best {label(best.point)}, {self._block.describe(self._measure.as_shown(best.score))}"
-        )
+        return f"{count}: best {label(best.point)}, {self.block.describe(self._measure.as_shown(best.score))}"
 
     def _requests_for(self, points: Iterable[Point]) -> list[TrialRequest]:
         return [TrialRequest(point, self._rounds) for point in points]
@@ -219,7 +217,7 @@ class ValueSearch:
         scores = with_misses([trial.score for trial in ranked], list(map(measure.share_of_way, ranked)))
         losses = [name for name in best.tables[0] if str(name).endswith("loss")]
         is_stuck = math.isinf(best.score) and judging.is_stuck(
-            judging.rows_of(best.tables[0], losses), self._block.metric
+            judging.rows_of(best.tables[0], losses), self.block.metric
         )
         return self._sampler.next_stage([trial.point for trial in ranked], scores, is_stuck=is_stuck)
 
@@ -257,7 +255,9 @@ class AxisSearch:
         may_end_early = not is_fixed and (same_rounds or block.cost_column == "rounds")
         self._limit = RoundLimit(block.max_rounds, may_end_early)
 
-    def each_value(self, report: Callable[[float, str], object]) -> Iterator[tuple[float, list[Trial]]]:
+    def each_value(
+        self, on_stage: Callable[[float, ValueSearch], object]
+    ) -> Iterator[tuple[float, list[Trial]]]:
         """Yield each value of the axis with its trials, the best first."""
         found: Found = []
 
@@ -266,7 +266,7 @@ class AxisSearch:
             while batch := search.ask():
                 search.tell(self._train(value, batch))
                 if not search.is_lengthening:
-                    report(value, search.describe_progress())
+                    on_stage(value, search)
             return search.ranked
 
         for wave in waves_of(self._block, len(self._spaces)):

@@ -34,6 +34,7 @@ from .result import Finding, RegimesResult
 from .stepsize import HOW
 from .trials import Measure, Trial
 from .value_search import AxisSearch, TrialRunner, fields_at_edge
+from .watch import VariantWatch
 
 RunAll = Callable[[Sequence[Simulation]], Sequence[Outcome]]
 RESERVES = 3  # settings that are tried on the new seeds at most, while they diverge there
@@ -149,29 +150,33 @@ class VariantSearch:
             functools.partial(self._experiments.until_target, self._found), self._experiments.block
         )
 
-    def run(self, tell: Callable[[float, str], object]) -> None:
+    def run(self, watch: VariantWatch) -> None:
         """Find the best settings at each value, and measure them."""
         found = self._found
         experiments = self._for_tuning
+        watch.report_phase("tuning")
         try:
             if experiments.is_on_grid:
                 GridSearch(RegimesResult("", experiments.block), experiments).run(
-                    found.chosen, self._tuner, tell
+                    found.chosen, self._tuner, watch
                 )
             else:
-                self._tune(found.chosen, tell)
+                self._tune(found.chosen, watch)
         except KeyboardInterrupt:  # the values that are tuned have a result too
             with contextlib.suppress(KeyboardInterrupt):
                 self._test_winners()
             raise
+        watch.report_phase("testing")
         self._test_winners()
         self._note_gap()
         self._note_lengths()
 
-    def _tune(self, found: Finding, tell: Callable[[float, str], object]) -> None:
+    def _tune(self, found: Finding, watch: VariantWatch) -> None:
         block = self._for_tuning.block
         first = at_value(found.simulation, block.axis, block.values[0])
-        for value, ranked in AxisSearch(block, first, found.spaces, self._tuner).each_value(tell):
+        for value, ranked in AxisSearch(block, first, found.spaces, self._tuner).each_value(
+            watch.report_stage
+        ):
             best = ranked[0]
             if math.isinf(best.score):
                 found.partly[value] = math.nan, max(int(np.isfinite(trial.scores).sum()) for trial in ranked)

@@ -108,6 +108,13 @@ def summary_table(runs: list[Run], outline: SweepOutline, columns: Sequence[str]
     return _as_table(rows, list(outline.spaces))
 
 
+def rank_trial(runs: list[Run], outline: SweepOutline) -> tuple[tuple[float, ...], float, str]:
+    """Return a key that sorts a configuration as ``summary_table`` does, its mean, and that mean with its unit."""
+    row = _row(runs[0].trial, runs, outline, ())
+    mean = row[outline.block.metric]
+    return row["_rank"], mean, _format_value(outline.block.metric, mean)
+
+
 def further_columns(outline: SweepOutline, columns: Sequence[str], measured: Collection[str]) -> list[str]:
     """Return the columns that a table has beside the metric, given those that the runs measure."""
     named = [*outline.block.columns, *columns, *(name for name in PRIVACY if name in measured)]
@@ -274,15 +281,12 @@ def _result_text(run: Run, outline: SweepOutline, value: str) -> str:
     return f"{label(block.metric)} {NO_VALUE}"
 
 
-def table_with_units(
-    table: pd.DataFrame, outline: SweepOutline, so_far: bool = False, columns: Sequence[str] = ()
-) -> WrittenTable:
+def table_with_units(table: pd.DataFrame, outline: SweepOutline, columns: Sequence[str] = ()) -> WrittenTable:
     """Return configurations as a table with units.
 
     Args:
         table: result of ``summary_table``, or its head.
         outline: the sweep.
-        so_far: the sweep is still running.
         columns: those that ``summary_table`` was given.
     """
     from ..spaces import names
@@ -293,9 +297,7 @@ def table_with_units(
     spread = f"mean ± standard deviation of {seeds} seeds" if seeds > 1 else "one seed"
     at = outline.block.which
     better = "larger" if outline.mode == "max" else "smaller"
-    title = f"{outline.name}: {at} {label(metric)} ({better} is better), {spread}" + (
-        ", so far" if so_far else ""
-    )
+    title = f"{outline.name}: {at} {label(metric)} ({better} is better), {spread}"
     whole = table[(table[["stopped", "diverged", "failed"]] == 0).all(axis=1)]
     if "rounds" not in outline.spaces and len(set(whole["rounds_done"])) > 1:
         title += "; runs ended after different rounds (rounds done: the fewest of its seeds)"

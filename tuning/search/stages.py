@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from ..definition import Key, SweepDefinition
 
 FINALS = 3  # the most groups of finalists
+USUAL_TRIALS = 6  # of a search of open length, and as many again for each field
 
 
 class Proposal(NamedTuple):
@@ -158,6 +159,23 @@ class StagedSearch:
         is_drawn = block.search in ("random", "quasi")
         planned = block.count_runs(len(self.points) if is_drawn else self.state.max_trials)
         return planned + max(0, len(self._with_further_seeds) - block.finalists) * block.rechecks
+
+    @property
+    def expected_total(self) -> int:
+        """The likely number of runs. A search of open length usually ends far below its limit."""
+        block = self.definition.block
+        if not block.is_open_ended or self.state.refinement:
+            return self.total
+        usual = USUAL_TRIALS * (1 + len(self.definition.spaces))
+        unused = max(0, self.state.max_trials - max(usual, len(self.points)))
+        return self.total - unused * block.seeds
+
+    @property
+    def phase(self) -> str:
+        """What its latest stage does."""
+        if self.state.refinement:
+            return "refining"
+        return "rechecking" if self.state.finalists else "tuning"
 
     @property
     def depth(self) -> int:

@@ -17,6 +17,7 @@ from raysim.core.warning_categories import UnusedFieldWarning, WarningRecord
 from raysim.files.kept_inputs import Changed
 from raysim.report.judging import has_diverged
 from raysim.runtime.jobs.calls import error_text
+from raysim.runtime.jobs.reporting import notify, report_warning
 from raysim.stored.owner import Superseded
 from raysim.user_code.errors import Exited, as_raised
 
@@ -117,7 +118,7 @@ class Sink:
         definition: the sweep.
         kept: runs that ended earlier.
         keep: called with each run that ends.
-        watch: the progress display.
+        watch: reports the sweep's progress.
         supervisor: ends the loop.
         stages: the trials of each stage of an adaptive search. A stage is read once the last one's runs are kept.
     """
@@ -147,11 +148,11 @@ class Sink:
         """Add evaluations of a trial, and show its warnings and notes."""
         for entry in json.loads(result.get("warnings", "[]")):
             if isinstance(entry, str):  # a result that an earlier release stored
-                self.watch.warn(WarningRecord(entry))
+                report_warning(WarningRecord(entry))
             else:
-                self.watch.warn(WarningRecord(*entry))
+                report_warning(WarningRecord(*entry))
         for text in json.loads(result.get("notes", "[]")):
-            self.watch.once(text)
+            notify(text)
         if members := members_of(self._point(trial)):
             self.watch.report_progress(
                 self._name(trial), result.get("round", 0) / self.definition.base.rounds, len(members)
@@ -180,7 +181,7 @@ class Sink:
                 f"The scheduler gets no value of {self.definition.block.metric} before a trial's last round, "
                 "so it cannot act. Lower evaluate_every or evaluation.every."
             )
-            self.watch.warn(WarningRecord.of(text, UnusedFieldWarning))
+            report_warning(WarningRecord.of(text, UnusedFieldWarning))
         history = json.loads(result["history"])
         values = history[-1][1]
         number = self._number(trial)
@@ -211,7 +212,7 @@ class Sink:
                 if members
                 else label(values_of(self._point(trial)))
             )
-            self.watch.say(f"{who}: {lost}, and continues from {start}")
+            notify(f"{who}: {lost}, and continues from {start}", may_recur=True)
 
     def fail(self, trial: Any) -> None:
         """Keep the traceback of a trial that failed."""
@@ -224,7 +225,7 @@ class Sink:
         error = error_text(cause) if isinstance(cause, Exception) else _traceback(trial)
         point = self._point(trial)
         if members := members_of(point):  # alone, each run shows whether the fault is its own
-            self.watch.once(
+            notify(
                 f"{len(members)} experiments run one by one: their vectorised group failed ({error.splitlines()[-1]})."
             )
             self._close(trial)

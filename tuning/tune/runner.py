@@ -25,6 +25,7 @@ from raysim.report.judging import number
 from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import capacity, driver_node, ray_internals, reserving
 from raysim.runtime.jobs.hardware import MOST_PROCESSES
+from raysim.runtime.jobs.reporting import report_end_of_wait, report_wait, report_warning
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.runtime.snapshot import snapshot
 from raysim.stored import storage
@@ -158,7 +159,7 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
                     f"Ray Tune cannot resume from {root / NAME}: {error}. Finished runs are not repeated; others start "
                     "again."
                 )
-                sweep.watch.warn(WarningRecord.of(text, InfrastructureWarning))
+                report_warning(WarningRecord.of(text, InfrastructureWarning))
             else:
                 # Else the snapshot has trials as ended that were never stored.
                 if _has_tried_all(sweep):
@@ -196,7 +197,7 @@ def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Ite
         return {"trial": trial, "seeds": str(seed)} | sweep.search.points[trial]
 
     if not definition.base.placement.actors:
-        stacks = stacks_of(sweep, set(sweep.search.due).difference(tried), sweep.watch.once, hardware)
+        stacks = stacks_of(sweep, set(sweep.search.due).difference(tried), hardware, explains=True)
         if any(len(keys) > 1 for keys in stacks):
             yield [_stack_unit(sweep, keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks]
     if left := [alone(*key) for key in sweep.search.due if key not in tried]:
@@ -247,7 +248,9 @@ def _fit(
     kept = sweep.runs
     watch = sweep.watch
     seconds = definition.base.placement.wait
-    wait = reserving.Wait(bundles_of(definition, hardware), seconds, watch.say, "A trial of this sweep")
+    wait = reserving.Wait(
+        bundles_of(definition, hardware), seconds, report_wait, "A trial of this sweep", report_end_of_wait
+    )
     supervisor = Supervisor(wait, definition.block.concurrent)
     sink = Sink(definition, kept, keep, watch, supervisor, _stages(sweep, tried, hardware))
     made = trainable(definition, kept, driver, hardware, lengths=sweep.lengths.known)

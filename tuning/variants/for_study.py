@@ -16,6 +16,7 @@ from raysim.report import judging, units
 from raysim.report.columns import may_be_of_probe
 from raysim.report.headline import intended_column
 from raysim.report.written_table import WrittenTable
+from raysim.runtime.jobs.reporting import notify
 from raysim.runtime.jobs.searches import Search
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
@@ -28,7 +29,6 @@ from raysim.study.variants import naming_variant
 from ..definition import base_experiment, with_point
 from ..earlier.studies import earlier_spaces, with_earlier_trials, wrong_fields
 from ..results.best import Best, NoBest, end_at
-from ..results.progress import Tally
 from ..sweep_block import SweepConfig, read_block
 from ..sweep_folder import Folder
 from . import definitions, tuned_fields
@@ -206,16 +206,12 @@ class StudyTuning:
         return any(map(may_be_of_probe, (self._block.metric, *self._block.columns, *watched)))
 
     @contextlib.contextmanager
-    def hold_open(
-        self, folder: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None, further: int
-    ) -> Iterator[dict[str, Search]]:
-        """Yield each variant's search, as ``VariantSweep.hold_open`` does; ``further`` runs follow them."""
-        self.tally = Tally(further)
+    def hold_open(self, folder: Path | str | None, fresh: bool) -> Iterator[dict[str, Search]]:
+        """Yield each variant's search, as ``VariantSweep.hold_open`` does."""
         self._build_sweep(folder, resumes=not fresh)
-        if tell:
-            for line in self.report.describe_plan():
-                tell(line)
-        with self.sweep.hold_open(self.sweep.exists and not fresh, fresh, tell, self.tally) as searches:
+        for line in self.report.describe_plan():
+            notify(line)
+        with self.sweep.hold_open(self.sweep.exists and not fresh, fresh) as searches:
             yield searches
 
     def require_idle(self, folder: Path) -> None:

@@ -9,7 +9,6 @@ VARIANT/         the folder of a sweep; see sweep_folder.py
 from __future__ import annotations
 
 import contextlib
-import functools
 import io
 import json
 import math
@@ -24,9 +23,11 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.folder_names import command, require_folder_name
 from raysim.report import judging, units
-from raysim.report.output import console
+from raysim.report.job_events import Planned
 from raysim.report.paired import equal
 from raysim.report.written_table import Format, WrittenTable, write
+from raysim.runtime.jobs.progress_file import is_progress_file
+from raysim.runtime.jobs.reporting import join_job, report, report_job, report_start
 from raysim.runtime.jobs.searches import Search, run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.snapshot.snapshot import as_job
@@ -47,7 +48,6 @@ from ..definition import SweepDefinition
 from ..records import Run, group_by_trial
 from ..results import ranking, table as tables
 from ..results.best import NoBest
-from ..results.progress import Tally
 from ..running import search_of
 from ..single_sweep import ROOT, Sweep
 from ..sweep_folder import VARIANTS, Folder
@@ -129,22 +129,25 @@ class VariantSweep:
         *,
         resume: bool = False,
         fresh: bool = False,
-        progress: bool = False,
+        progress: bool | None = None,
         tell: Callable[[str], Any] | None = None,
         further: int = 0,
     ) -> VariantSweep:
         """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
-        if progress and tell is None:
-            tell = functools.partial(console().print, markup=False, soft_wrap=True)
-        with self.hold_open(resume, fresh, tell, Tally(further)) as searches:
-            run_searches(searches.values(), tell)
+        with report_job("sweep", self.name, progress, tell), self.hold_open(resume, fresh) as searches:
+            report(Planned(list(searches)[-1], further, part="further"))
+            report_start(self.folder)
+            run_searches(searches.values())
         return self
 
     @contextlib.contextmanager
     def hold_open(
-        self, resume: bool, fresh: bool, tell: Callable[[str], Any] | None, tally: Tally
+        self, resume: bool, fresh: bool, tell: Callable[[str], Any] | None = None, tally: object = None
     ) -> Iterator[dict[str, Search]]:
-        """Lock the folders, and yield the variants' searches, special cases first; at the end write the results."""
+        """Lock the folders, and yield the variants' searches, special cases first; at the end write the results.
+
+        ``tell`` applies unless the sweep is part of a running job. ``tally`` has no effect.
+        """
         self._require_room(resume, fresh)
         if resume:
             for each in self.variants.values():
@@ -152,20 +155,14 @@ class VariantSweep:
         labels = link_special_cases({label: each.search for label, each in self.variants.items()})
         opened: dict[str, OpenSweep] = {}
         digests = Digests()  # variants mostly have the same data
-        with like_ctrl_c(), contextlib.ExitStack() as stack:
+        with like_ctrl_c(), join_job("sweep", self.name, False, tell), contextlib.ExitStack() as stack:
             if not self.exists:  # so that a start that fails leaves a folder which can be resumed
                 self._write_variants()
             for label in labels:
                 each = self.variants[label]
                 with naming_variant(label):
                     held = each.hold_open(
-                        resume=resume and each.exists,
-                        fresh=fresh,
-                        progress=False,
-                        tell=tell,
-                        tally=tally,
-                        label=label,
-                        digests=digests,
+                        resume=resume and each.exists, fresh=fresh, label=label, digests=digests
                     )
                     opened[label] = stack.enter_context(held)
                 cases = each.search.special_cases
@@ -181,7 +178,7 @@ class VariantSweep:
             ours = [
                 name
                 for name in storage.entries(self.folder)
-                if not (owner.is_system_file(name) or name == JOB_FILE)
+                if not (owner.is_system_file(name) or name == JOB_FILE or is_progress_file(self.folder, name))
             ]
             if Folder(self.folder).exists:
                 raise ConfigError(f"{self.folder} holds a sweep without variants. Choose another --folder.")

@@ -117,21 +117,30 @@ class Wait:
         seconds: ``Placement.wait``. An autoscaler gets at least ``GROW``, and a submitted job waits for other work
             however long that takes.
         tell: called with progress messages.
+        tell_end: called in its place when the resources have come.
         who: what needs the resources, for the error.
     """
 
-    def __init__(self, bundles: list[Bundle], seconds: float, tell: Tell, who: str = "The run") -> None:
+    def __init__(
+        self,
+        bundles: list[Bundle],
+        seconds: float,
+        tell: Tell,
+        who: str = "The run",
+        tell_end: Tell | None = None,
+    ) -> None:
         self.bundles = bundles
         self.seconds = seconds
         self.tell = tell
         self.who = who
+        self._tell_end = tell_end or tell
         self._told = False
         self.reset()
 
     def reset(self) -> None:
         """Begin again, because the resources are there."""
         if self._told:
-            self.tell(f"got {describe_bundles(self.bundles)}")
+            self._tell_end(f"got {describe_bundles(self.bundles)}")
         self._told = False
         self._begin = time.monotonic()
         self._due = self._begin + QUIET

@@ -33,6 +33,7 @@ from raysim.files.file_systems import reason
 from raysim.report.units import count_text
 from raysim.runtime.jobs import local_room
 from raysim.runtime.jobs.local_room import Kind, Room, can_leave, find_kinds, measure_each, measure_room
+from raysim.runtime.jobs.reporting import notify
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.laws.on_gpu import find_rule_obstacle
 from raysim.runtime.laws.specimen import leave_no_trace
@@ -48,8 +49,6 @@ MOST_SHARING = 4  # processes on a GPU; they take turns on it, and gain only whi
 MEASURED = 4096  # examples whose activations a process must have room for, to evaluate
 
 _WORDS = {"cpu": "CPUs", "cuda": "GPUs"}
-
-Tell = Callable[[str], object]
 
 
 @dataclass(frozen=True)
@@ -183,7 +182,7 @@ class _Fit(NamedTuple):
     processes: int = 1
 
 
-def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
+def choose_hardware(job: ManyRuns) -> Hardware:
     """Return the hardware for all runs of a job. With GPUs or on a cluster, say what it is and the most of it.
 
     Raises:
@@ -191,7 +190,7 @@ def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
     """
     if not job.runs:
         return AS_PLACED
-    hardware = _with_limit(job, _choose_device(job, tell), tell)
+    hardware = _with_limit(job, _choose_device(job))
     device = hardware.device_of(job.placement)
     if job.began_on in _WORDS and job.began_on != device:
         text = (
@@ -199,7 +198,7 @@ def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
             "differently."
         )
         if job.asks_for_gpus or job.placement.device == "cpu" or job.share == 0:
-            tell(text)
+            notify(text)
         else:
             warnings.warn(
                 f"{text} To insist on GPUs, set placement.device=cuda.", PerformanceWarning, stacklevel=2
@@ -207,28 +206,28 @@ def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
     return hardware
 
 
-def _choose_device(job: ManyRuns, tell: Tell) -> Hardware:
+def _choose_device(job: ManyRuns) -> Hardware:
     place = job.placement
     is_asked = job.asks_for_gpus
     if place.actors or place.device == "cpu" or (not is_asked and (portable.ACTIVE or job.began_on == "any")):
         return AS_PLACED
     if job.share == 0 and not is_asked:
         if has_usable_gpu():
-            tell("The runs train on the CPU, since sweep.gpus is 0.")
+            notify("The runs train on the CPU, since sweep.gpus is 0.")
         return Hardware("cpu")
     gpus = _find_gpus(job)
     if gpus.number and not job.share:
-        return _weigh_gpus(job, gpus, tell)
+        return _weigh_gpus(job, gpus)
     if is_asked and job.route == "process":
-        return _in_this_process(tell) if gpus.number else Hardware("cuda")
+        return _in_this_process() if gpus.number else Hardware("cuda")
     if job.share or (is_asked and _needs_ray(job)):  # Ray may start machines for it, or refuses it
-        return _on_ray(job, gpus, job.share or 1.0, tell)
+        return _on_ray(job, gpus, job.share or 1.0)
     if is_asked or not gpus.possible:
         return AS_PLACED  # runs that need a GPU say why there is none
     if job.began_on != "cuda":
-        return _on_cpus("too few machines with free GPUs are running", tell)
-    tell("Earlier runs trained on GPUs, so the job asks for one. For more, set placement.device=cuda.")
-    return _on_ray(job, _Gpus(1), 1.0, tell)
+        return _on_cpus("too few machines with free GPUs are running")
+    notify("Earlier runs trained on GPUs, so the job asks for one. For more, set placement.device=cuda.")
+    return _on_ray(job, _Gpus(1), 1.0)
 
 
 # ---- the GPUs ----------------------------------------------------------------------------------------------------
@@ -301,36 +300,36 @@ def count_shares(job: ManyRuns, kinds: list[Kind], number: int, cores_each: floa
     return sharing, any(work.chooses_gpu for work in works)
 
 
-def _weigh_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
+def _weigh_gpus(job: ManyRuns, gpus: _Gpus) -> Hardware:
     """Return the hardware of a job that has found GPUs, and may choose its shares of them."""
     kinds = find_kinds(job.all_stacks)
     sharing, chooses_gpu = count_shares(job, kinds, gpus.number, gpus.cores_each)
     may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
     if not sharing:
-        tell("The runs train on the CPU: they have too little work for a GPU.")
+        notify("The runs train on the CPU: they have too little work for a GPU.")
         return Hardware("cpu") if chooses_gpu else AS_PLACED
     if job.began_on == "cpu" and not job.asks_for_gpus:
-        return _on_cpus("earlier runs trained on CPUs", tell)
+        return _on_cpus("earlier runs trained on CPUs")
     examine = functools.partial(_examine, kinds, job.seeds)
     if sharing > 1 or not may_stay:
-        fit = _examine_on_worker(job, gpus, examine, tell)
+        fit = _examine_on_worker(job, gpus, examine)
         if not fit.obstacle and (fit.processes > 1 or not may_stay):
-            return _on_ray(job, gpus, 1 / max(1, min(sharing, fit.processes)), tell)
+            return _on_ray(job, gpus, 1 / max(1, min(sharing, fit.processes)))
         if _needs_ray(job):
-            return _on_cpus(fit.obstacle, tell)
+            return _on_cpus(fit.obstacle)
     obstacle = "" if job.asks_for_gpus else examine().obstacle
-    return _on_cpus(obstacle, tell) if obstacle else _in_this_process(tell)
+    return _on_cpus(obstacle) if obstacle else _in_this_process()
 
 
-def _examine_on_worker(job: ManyRuns, gpus: _Gpus, examine: Callable[[], _Fit], tell: Tell) -> _Fit:
+def _examine_on_worker(job: ManyRuns, gpus: _Gpus, examine: Callable[[], _Fit]) -> _Fit:
     gpu_memory.empty_cache()  # what this process took for its estimates
     try:
-        runner = PoolRunner(job.placement, _gpu_share(gpus, 1.0, 1), tell)
+        runner = PoolRunner(job.placement, _gpu_share(gpus, 1.0, 1))
         with runner.active():
             return runner.call(examine)
     except Exception as error:  # the experiment cannot leave this process, or no GPU has become free
         if not _needs_ray(job):
-            tell(f"The runs cannot train in other processes: {reason(error)}.")
+            notify(f"The runs cannot train in other processes: {reason(error)}.")
         elif job.asks_for_gpus:
             raise
         return _Fit(reason(error))
@@ -343,7 +342,7 @@ def _gpu_share(gpus: _Gpus, share: float, most: int) -> Hardware:
     return Hardware("cuda", share, cpus, most)
 
 
-def _on_ray(job: ManyRuns, gpus: _Gpus, share: float, tell: Tell) -> Hardware:
+def _on_ray(job: ManyRuns, gpus: _Gpus, share: float) -> Hardware:
     sharing = max(1, math.floor(1 / share + 1e-3))
     allowed = max(gpus.number, gpus.possible) if job.asks_for_gpus else gpus.number
     most = max(1, int(min(job.limit, allowed * sharing / max(1.0, share))))
@@ -353,27 +352,27 @@ def _on_ray(job: ManyRuns, gpus: _Gpus, share: float, tell: Tell) -> Hardware:
         where += f" of {gpus.number}"
     elif used > gpus.number:
         where = f"up to {where}"
-    tell(f"The runs train on {where}, in processes with {share:.2g} GPU each.")
+    notify(f"The runs train on {where}, in processes with {share:.2g} GPU each.")
     return _gpu_share(gpus, share, most)
 
 
-def _in_this_process(tell: Tell) -> Hardware:
+def _in_this_process() -> Hardware:
     number = torch.cuda.device_count()
     which = f"one of {number} GPUs" if number > 1 else "the GPU"
-    tell(f"The runs train on {which} ({torch.cuda.get_device_name()}), in this process.")
+    notify(f"The runs train on {which} ({torch.cuda.get_device_name()}), in this process.")
     return Hardware("cuda")
 
 
-def _on_cpus(why: str, tell: Tell) -> Hardware:
+def _on_cpus(why: str) -> Hardware:
     advice = "Set placement.device=cuda to use GPUs."
-    tell(f"The runs train on the CPU, and no GPU is used: {why.rstrip('.')}. {advice}")
+    notify(f"The runs train on the CPU, and no GPU is used: {why.rstrip('.')}. {advice}")
     return Hardware("cpu")
 
 
 # ---- the number of processes -------------------------------------------------------------------------------------
 
 
-def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
+def _with_limit(job: ManyRuns, hardware: Hardware) -> Hardware:
     """Return the hardware with the most processes that the job may use, and say that on a cluster."""
     place = job.placement
     is_cluster = place.address is not None or IN_JOB in os.environ
@@ -398,7 +397,7 @@ def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
     if is_cluster or most > 1:
         total = {kind: most * sum(bundle.get(kind, 0) for bundle in bundles) for kind in bundles[0]}
         limit = "" if job.concurrent or most == 1 else " The field concurrent sets a lower limit."
-        tell(f"The job uses at most {capacity.describe_bundles([total])}.{limit}")
+        notify(f"The job uses at most {capacity.describe_bundles([total])}.{limit}")
     return replace(hardware, most=most)
 
 

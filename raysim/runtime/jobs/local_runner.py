@@ -12,6 +12,7 @@ from raysim.core.warning_categories import PerformanceWarning
 from raysim.files.kept_inputs import Changed
 from raysim.runtime.jobs import calls, local_room
 from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.jobs.reporting import notify
 from raysim.runtime.jobs.runner import PoolRunner, Runner, T
 from raysim.runtime.processes import Hardware
 from raysim.runtime.snapshot import snapshot
@@ -25,8 +26,8 @@ PROVEN_SLOW = 20.0  # seconds after which a search is expected to have many more
 class LocalRunner(PoolRunner):
     """Without workers it acts as ``Runner``. It has them from the start if the hardware says so."""
 
-    def __init__(self, job: ManyRuns, hardware: Hardware, tell: Callable[[str], object]) -> None:
-        super().__init__(job.placement, hardware, tell, job.reused)
+    def __init__(self, job: ManyRuns, hardware: Hardware) -> None:
+        super().__init__(job.placement, hardware, job.reused)
         self.has_workers = False
         self._job = job
         self._may_move = True
@@ -62,7 +63,7 @@ class LocalRunner(PoolRunner):
             self._stay(why)
             return
         if most := self.hardware.most or self._job.room.processes:
-            self._tell(f"The runs train in up to {most} processes. The field concurrent sets a lower limit.")
+            notify(f"The runs train in up to {most} processes. The field concurrent sets a lower limit.")
             self.hardware = replace(self.hardware, most=most, is_local=True)
             self.has_workers = True
             for batch in self._batches:
@@ -75,7 +76,7 @@ class LocalRunner(PoolRunner):
         try:
             warnings.warn(text, PerformanceWarning, stacklevel=2)
         except UserWarning:  # a filter has made it an error, which a search would take for that of a run
-            self._tell(text)
+            notify(text)
 
     def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
         """See ``Runner``."""

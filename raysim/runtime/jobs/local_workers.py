@@ -91,8 +91,8 @@ def _post(pipe: Any, message: object) -> None:
 class LocalPool(Pool[_Subprocess]):
     """A pool on this machine, each of whose processes keeps ``reused`` prepared experiments."""
 
-    def __init__(self, max_workers: int, tell: Callable[[str], object], reused: int) -> None:
-        super().__init__(max_workers, tell)
+    def __init__(self, max_workers: int, reused: int) -> None:
+        super().__init__(max_workers)
         self._reused = reused
         self._job = ray.cloudpickle.dumps(snapshot.with_snapshot(None, on_ray=False))
         self._exit_seconds = ending.PATIENCE if snapshot.has_own_code() else 0.0

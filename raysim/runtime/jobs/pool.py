@@ -19,6 +19,7 @@ from raysim.report.units import duration
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.coordinator import RETRIES
 from raysim.runtime.jobs.calls import Answer, JobStopped
+from raysim.runtime.jobs.reporting import notify
 
 GRACE = 25.0  # seconds in which calls may reach a checkpoint after a signal. Slurm usually kills after 30
 SILENCE = 300.0  # seconds without a round after which a run is named, unless the job's rounds are that slow
@@ -74,10 +75,9 @@ class Pool(ABC, Generic[P]):
 
     idle_seconds = math.inf  # after which a process without work ends
 
-    def __init__(self, max_workers: int, tell: Callable[[str], object]) -> None:
+    def __init__(self, max_workers: int) -> None:
         self._max_workers = max_workers
         self._limit = max_workers
-        self._tell = tell
         self._processes: list[P] = []
         self._unanswered: set[Call] = set()
         self._queues: OrderedDict[Hashable, deque[Call]] = OrderedDict()
@@ -185,7 +185,7 @@ class Pool(ABC, Generic[P]):
 
     def _repeat(self, call: Call, why: str) -> None:
         self._queues.setdefault(None, deque()).appendleft(call)
-        self._tell(f"A run {why}, and continues from its checkpoint, if it has one: {call.name}.")
+        notify(f"A run {why}, and continues from its checkpoint, if it has one: {call.name}.", may_recur=True)
 
     def _resolve(self, call: Call, answer: Answer) -> None:
         self._unanswered.remove(call)
@@ -257,7 +257,10 @@ class Pool(ABC, Generic[P]):
         step = 2**call.memory_kills if call else 1
         self._limit = max(1, min(self._limit, placed - step))
         self._remove([process])
-        self._tell(f"A process was killed, probably for lack of memory. The job goes on with {self._limit}.")
+        notify(
+            f"A process was killed, probably for lack of memory. The job goes on with {self._limit}.",
+            may_recur=True,
+        )
         if call:
             call.memory_kills += 1
             self._repeat(call, "lost its process")

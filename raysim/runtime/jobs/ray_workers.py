@@ -31,6 +31,7 @@ from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.cluster.survey import SEEING
 from raysim.runtime.jobs.calls import Answer
 from raysim.runtime.jobs.pool import GRACE, Pool, Process
+from raysim.runtime.jobs.reporting import report_end_of_wait, report_wait
 from raysim.runtime.jobs.worker import Worker, pickle_call
 from raysim.runtime.listeners import heartbeat
 from raysim.runtime.processes import Hardware
@@ -69,7 +70,6 @@ class RayPool(Pool[_Slot]):
         placement: that of the runs.
         hardware: what each process needs, and the most processes.
         driver: this process's node, which has the data.
-        tell: called with progress messages.
         reused: how many prepared experiments each process keeps.
 
     Raises:
@@ -78,22 +78,20 @@ class RayPool(Pool[_Slot]):
 
     idle_seconds = 30.0  # a new process takes about ten to start
 
-    def __init__(
-        self, placement: Placement, hardware: Hardware, driver: DriverNode, tell: reserving.Tell, reused: int
-    ) -> None:
-        super().__init__(hardware.most, tell)
+    def __init__(self, placement: Placement, hardware: Hardware, driver: DriverNode, reused: int) -> None:
+        super().__init__(hardware.most)
         self._placement = placement
         self._bundles = hardware.bundles(placement)
         self._driver = ray.put(snapshot.with_snapshot(driver))
         self._has_own_code = snapshot.has_own_code()
         self._reused = reused
-        self._wait = reserving.Wait(self._bundles, placement.wait, tell)
+        self._wait = reserving.Wait(self._bundles, placement.wait, report_wait, tell_end=report_end_of_wait)
         self._next_look = 0.0
         waiting_actors.release()
         if placement.actors:
-            first = placement_groups.reserve_actors(placement, tell)
+            first = placement_groups.reserve_actors(placement, report_wait)
         else:
-            first = placement_groups.reserve_process(placement, None, tell, self._bundles[0])
+            first = placement_groups.reserve_process(placement, None, report_wait, self._bundles[0])
         self._processes.append(_Slot(first))
         self._processes[0].active_at = self.now()
 

@@ -125,12 +125,9 @@ class PoolRunner(Runner):
 
     has_workers = True
 
-    def __init__(
-        self, placement: Placement, hardware: Hardware, tell: Callable[[str], object], reused: int = 1
-    ) -> None:
+    def __init__(self, placement: Placement, hardware: Hardware, reused: int = 1) -> None:
         super().__init__(hardware)
         self._placement = placement
-        self._tell = tell
         self._reused = reused
         self._held = contextlib.ExitStack()
         self._pool: Pool[Any] | None = None
@@ -147,10 +144,10 @@ class PoolRunner(Runner):
         from raysim.runtime.jobs.ray_workers import RayPool
 
         if self.hardware.is_local:
-            return LocalPool(self.hardware.most, self._tell, self._reused)
+            return LocalPool(self.hardware.most, self._reused)
         placement_groups.connect(self._placement)
         driver = self._held.enter_context(driver_node.serve_files())
-        return RayPool(self._placement, self.hardware, driver, self._tell, self._reused)
+        return RayPool(self._placement, self.hardware, driver, self._reused)
 
     def _open_pool(self) -> Pool[Any]:
         if not (self._pool or self._is_stopping):

@@ -10,10 +10,10 @@ from raysim.core.placement import Placement
 from raysim.runtime.idle_workers import Width, advise_on_width
 from raysim.runtime.jobs.hardware import ManyRuns, borrow_ray, choose_hardware
 from raysim.runtime.jobs.local_runner import LocalRunner
+from raysim.runtime.jobs.reporting import notify
 from raysim.runtime.jobs.runner import PoolRunner, Runner
 from raysim.runtime.laws.findings import warn_of_broken_laws
 from raysim.runtime.listeners.events import like_ctrl_c
-from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.processes import Hardware
 
@@ -38,14 +38,13 @@ class Search:
     width: Width | None = None
 
 
-def run_searches(searches: Iterable[Search], tell: Callable[[str], object] | None) -> None:
+def run_searches(searches: Iterable[Search]) -> None:
     """Run searches to their end. Those with the same placement share their hardware, and go on side by side.
 
     Raises:
         ConfigError: the cluster has no room for them.
         KeyboardInterrupt: on Ctrl-C or SIGTERM, after the runs in progress have written checkpoints.
     """
-    tell = tell or (lambda _: None)
     groups: dict[Placement, list[Search]] = {}
     due = []
     for search in searches:
@@ -56,19 +55,19 @@ def run_searches(searches: Iterable[Search], tell: Callable[[str], object] | Non
             replace(search, work=replace(search.work, stacks=stacks))
         )
     works = [ManyRuns.of_all([search.work for search in group]) for group in groups.values()]
-    with like_ctrl_c(), each_warning_once(), borrow_ray(works):
-        chosen = [choose_hardware(work, tell) for work in works]  # any refusal comes before the first run
+    with like_ctrl_c(), borrow_ray(works):
+        chosen = [choose_hardware(work) for work in works]  # any refusal comes before the first run
         warn_of_broken_laws(stack[0] for stack in itertools.chain(*due) if stack)
         for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
-            runner = _create_runner(work, hardware, tell)
+            runner = _create_runner(work, hardware)
             for line in advise_on_width((search.width for search in group), work, hardware):
-                tell(line)
+                notify(line)
             order = Runner() if any(search.is_alone for search in group) else runner
             with runner.active(), Reuse(work.reused).active():
                 order.each(lambda search, runner=runner: search.run(runner), group)
 
 
-def _create_runner(work: ManyRuns, hardware: Hardware, tell: Callable[[str], object]) -> Runner:
+def _create_runner(work: ManyRuns, hardware: Hardware) -> Runner:
     if hardware.most and not hardware.is_local:
-        return PoolRunner(work.placement, hardware, tell, work.reused)
-    return LocalRunner(work, hardware, tell) if work.may_use_cores(hardware) else Runner(hardware)
+        return PoolRunner(work.placement, hardware, work.reused)
+    return LocalRunner(work, hardware) if work.may_use_cores(hardware) else Runner(hardware)

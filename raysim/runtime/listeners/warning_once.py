@@ -11,13 +11,18 @@ from raysim.core.warning_categories import WarningRecord
 
 
 @contextlib.contextmanager
-def each_warning_once(show: Callable[[WarningRecord], object] | None = None) -> Iterator[None]:
+def each_warning_once(
+    show: Callable[[WarningRecord], object] | None = None, seen: set[str] | None = None
+) -> Iterator[None]:
     """Within the context, drop warnings for users whose text has been shown. The user's filters still apply.
 
     Args:
         show: called with each new warning, in place of Python's own display.
+        seen: the texts that have been shown, if others add to them too.
     """
-    usual, seen = warnings.showwarning, set()
+    usual = warnings.showwarning
+    if seen is None:
+        seen = set()
 
     def show_if_new(message: Any, category: type[Warning], *where: Any, **more: Any) -> None:
         text, is_for_users = str(message), issubclass(category, UserWarning)

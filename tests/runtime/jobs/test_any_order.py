@@ -79,7 +79,7 @@ def test_the_order_in_which_runs_end_changes_no_bit(job, monkeypatch, tmp_path):
 def test_a_method_is_compared_while_another_is_still_tuned(monkeypatch):
     runner = on_late_workers(monkeypatch, lambda function: 1000 if "Scaffold" in repr(function) else 1)
     compared_at = []
-    tell = lambda line: line.startswith("FedProx, seed 0:") and compared_at.append(runner.now())
+    tell = lambda line: " FedProx, seed 0:" in line and compared_at.append(runner.now())
     assert not rs.Study("s", VARIANTS, tune={"trials": 7}).run(None, tell=tell).tuning.failed
     assert compared_at[0] < runner.now() - 2000
 

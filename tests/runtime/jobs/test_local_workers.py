@@ -18,6 +18,7 @@ from raysim.engine.machine import memory, threads
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.jobs import hardware, local_room, local_workers, pool
 from raysim.runtime.jobs.hardware import ManyRuns, choose_hardware
+from raysim.runtime.jobs.reporting import report_job
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.processes import Hardware
 from tests.processes import alive, family, until
@@ -34,7 +35,7 @@ def four_cores(monkeypatch, earlier_patches_ignored):
 
 
 def processes(sim=LONG, stacks=6, **fields):
-    return choose_hardware(ManyRuns(sim.placement, iter([[sim]] * stacks), stacks, **fields), print).most
+    return choose_hardware(ManyRuns(sim.placement, iter([[sim]] * stacks), stacks, **fields)).most
 
 
 def test_cores_runs_memory_and_the_user_limit_the_processes(four_cores, monkeypatch):
@@ -78,8 +79,8 @@ def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypat
     monkeypatch.setattr(pool, "RETRIES", 1)
     monkeypatch.delenv("OMP_NUM_THREADS", raising=False)
     lines = []
-    runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True), lines.append)
-    with runner.active():
+    runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True))
+    with report_job("sweep", "", tell=lines.append), runner.active():
         pids = set()
         until(lambda: pids.update(runner.each(lambda _: runner.call(os.getpid), range(6))) or len(pids) == 2)
         libraries = runner.call(threadpoolctl.threadpool_info)
@@ -98,7 +99,7 @@ def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypat
 
 def test_processes_that_cannot_start_end_the_job(monkeypatch):
     monkeypatch.setattr(local_workers, "_PROGRAM", "")
-    runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True), print)
+    runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True))
     with refused("cannot start.*concurrent"), runner.active():
         runner.each(lambda _: runner.call(time.time), range(9))
 

@@ -12,6 +12,7 @@ import ray
 import raysim as rs
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.jobs import pool, ray_workers
+from raysim.runtime.jobs.reporting import report_job
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.listeners import heartbeat
 from raysim.runtime.processes import Hardware
@@ -29,7 +30,7 @@ def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch)
     monkeypatch.setattr(ray_workers.RayPool, "idle_seconds", 1.0)
     monkeypatch.setattr(pool, "RETRIES", 1)
     lines, before = [], groups()
-    runner = PoolRunner(rs.Placement(), Hardware(most=2), lines.append)
+    runner = PoolRunner(rs.Placement(), Hardware(most=2))
 
     def fail():
         class Odd(Exception):
@@ -38,7 +39,7 @@ def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch)
 
         raise Odd(1, 2)
 
-    with runner.active():
+    with report_job("sweep", "", tell=lines.append), runner.active():
         held = runner.each(lambda _: runner.call(lambda: time.sleep(0.2)) or groups() - before, range(6))
         assert max(held) == 2
         with pytest.raises(RuntimeError, match="1 and 2"):
@@ -76,7 +77,7 @@ def test_a_variant_without_room_is_refused_before_any_run(tmp_path):
 @pytest.mark.parametrize("is_local", [True, False])
 def test_a_hung_run_is_named_and_the_advice_frees_it(is_local, tmp_path):
     named, lines, sim = [], [], tiny(rounds=1)
-    runner = PoolRunner(rs.Placement(), Hardware(most=1, is_local=is_local), lines.append)
+    runner = PoolRunner(rs.Placement(), Hardware(most=1, is_local=is_local))
     patience = 3 * heartbeat.SECONDS
 
     def work():
@@ -95,7 +96,7 @@ def test_a_hung_run_is_named_and_the_advice_frees_it(is_local, tmp_path):
         named.append(str(message))
         os.kill(int(re.search(r"process (\d+)", str(message))[1]), signal.SIGABRT)
 
-    with warnings.catch_warnings(), runner.active():
+    with warnings.catch_warnings(), report_job("sweep", "", tell=lines.append), runner.active():
         runner.call(lambda: sim.run(None, progress=False).status)  # a first run may compile for long
         warnings.filterwarnings("always", "No round")
         warnings.showwarning = follow_advice

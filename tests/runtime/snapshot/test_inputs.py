@@ -33,7 +33,7 @@ def experiment(data, **fields):
 
 
 def twins(sim, change, folder=None, column="loss"):
-    tell = lambda line: line.startswith("a, seed 1") and change()
+    tell = lambda line: " a, seed 1" in line and change()
     study = rs.Study("twins", {"a": sim, "b": sim}, seeds=2).run(folder, tell=tell)
     first, second = ([run[column].iloc[-1] for run in runs] for runs in study.runs.values())
     assert first == second

@@ -66,7 +66,7 @@ def time_search(probe, workers, seconds_of_stack, folder=None):
     with (
         mock.patch.object(population, "run_group", train),
         mock.patch.object(searches, "PoolRunner", create_runner),
-        mock.patch.object(searches, "choose_hardware", lambda job, _: Hardware(most=min(workers, job.runs))),
+        mock.patch.object(searches, "choose_hardware", lambda job: Hardware(most=min(workers, job.runs))),
     ):
         probe.run(folder=folder)
     return runners[0].now()

@@ -6,7 +6,7 @@ import signal
 import pytest
 
 import raysim as rs
-from tests.tuning.parts import LR, defined, tiny
+from tests.tuning.parts import LR, defined, is_about_trial, tiny
 from tests.tuning.search.exact import finish_searches
 from tuning import Sweep
 from tuning.search import gaussian_process
@@ -119,7 +119,7 @@ def test_a_study_resumes_its_refinement_on_another_machine(tmp_path, monkeypatch
     lines = []
 
     def stop_near_the_end(line):
-        lines.extend([line] if line[0].isdigit() else [])
+        lines.extend([line] if is_about_trial(line) else [])
         if len(lines) == len(whole.tuning.runs) - 10:
             signal.raise_signal(signal.SIGINT)
 

@@ -5,7 +5,7 @@ import signal
 import pytest
 
 import raysim as rs
-from tests.tuning.parts import tiny
+from tests.tuning.parts import is_about_trial, tiny
 from tuning import Sweep
 from tuning.search import adaptive, gaussian_process
 
@@ -26,7 +26,7 @@ def study(folder, tune, stop_after=None, rules=RULES):
     lines = []
 
     def tell(line):
-        lines.extend([line] if line[0].isdigit() else [])
+        lines.extend([line] if is_about_trial(line) else [])
         if len(lines) == stop_after:
             signal.raise_signal(signal.SIGINT)
 
