@@ -71,6 +71,7 @@ if TYPE_CHECKING:
     from raysim.engine.host import ClientError
     from raysim.evaluation.evaluation import Evaluation
     from raysim.evaluation.test_set import TestSet
+    from raysim.job_folder import read_report as read_report
     from raysim.optimizers import schedules
     from raysim.report import events
     from raysim.result import Result
@@ -139,7 +140,7 @@ __all__ = [
 ]
 
 # ``from raysim import *`` must not hide a user's own modules and functions of these names.
-_UNLISTED = ("check", "parts", "selection", "tuning")
+_UNLISTED = ("check", "parts", "read_report", "selection", "tuning")
 _HOMES = {
     "ClientError": "raysim.engine.host",
     "ConfigError": "raysim.core.plugin",
@@ -156,6 +157,7 @@ _HOMES = {
     "Public": "raysim.data.public",
     "TestSet": "raysim.evaluation.test_set",
     "check": "raysim.checking",
+    "read_report": "raysim.job_folder",
     "resume": "raysim.runtime.launch",
     "run": "raysim.runtime.launch",
     "serve": "raysim.web.page_server",

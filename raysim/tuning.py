@@ -15,7 +15,15 @@ __all__ = ["Regimes", "Sweep", "VariantSweep", "sweep"]
 __path__ = [str(tuning_folder())]
 
 if TYPE_CHECKING:  # type checkers know the files by their folder only
-    from tuning import definition, expected_work, run_cache, spaces, sweep_folder, sweep_outline  # noqa: F401
+    from tuning import (  # noqa: F401
+        definition,
+        expected_work,
+        folder_reports,
+        run_cache,
+        spaces,
+        sweep_folder,
+        sweep_outline,
+    )
     from tuning.earlier import released_fields  # noqa: F401
     from tuning.population import agreement, divisible, stack_runs  # noqa: F401
     from tuning.regimes import Regimes

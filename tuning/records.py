@@ -193,6 +193,11 @@ def in_common(metric: str, evaluations: Iterable[Evaluation]) -> str:
     return next(iter(columns), metric)
 
 
+def paths_of(runs: list[Run], folder: str = "") -> tuple[str, ...]:
+    """Return the names by which a report refers to runs; ``folder`` is their sweep's within the job's."""
+    return tuple(f"{folder}#{run.trial}-{run.seed}" for run in runs)
+
+
 def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evaluation: Evaluation) -> str:
     """Compare the best configuration's test metric with the result of selecting on the test set.
 

@@ -20,6 +20,7 @@ from raysim.core.warning_categories import ResultWarning
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.folder_names import require_folder_name
 from raysim.report import written_table
+from raysim.report.job_report import JobReport
 from raysim.report.written_table import Format
 from raysim.runtime.folder.run_folder import storable
 from raysim.runtime.jobs.checkpoints import remove_checkpoints
@@ -30,6 +31,7 @@ from raysim.runtime.snapshot.snapshot import as_job
 from raysim.simulation import Simulation
 from raysim.stored import origin
 from raysim.stored.digests import Digests
+from raysim.stored.report_files import renew_report
 from raysim.stored.storage import as_place, entries, write
 
 from . import resuming
@@ -57,6 +59,8 @@ if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
 
 ROOT = Path("runs") / "sweeps"
+BEST_ROWS = 10  # configurations in the main table of a report
+NO_RUNS = "No run of this sweep has ended yet."
 
 
 class Sweep:
@@ -85,6 +89,19 @@ class Sweep:
         self.folder = None if folder is None else as_place(folder)
         self.runs: list[Run] = []
         self._why_no_experiment = "This sweep has only an outline, and no experiment."
+
+    def __repr__(self) -> str:
+        fields = ", ".join(self.outline.spaces) or "no field"
+        return f"<Sweep {self.outline.name!r} over {fields}; {len(self.runs)} of {self.total} runs>"
+
+    def _repr_html_(self) -> str | None:
+        """Table and figure, once a run has ended."""
+        if not self.runs:
+            return None
+        report = self.report()
+        if not report.figures:
+            return report.html()
+        return report.html(self.figure() if self._search else report.figure())
 
     @property
     def definition(self) -> SweepDefinition | SweepOutline:
@@ -185,6 +202,7 @@ class Sweep:
         with (
             like_ctrl_c(),
             report_job("sweep", self.outline.name, progress, tell),
+            renew_report(self.folder, self.report),
             self.hold_open(resume, fresh) as opened,
         ):
             search = search_of(opened)
@@ -265,6 +283,26 @@ class Sweep:
         self.runs[:] = [run for run in (runs if placed is None else placed) if run.trial >= 0]
 
     # ---- results -----------------------------------------------------------------------------------------------
+
+    def report(self) -> JobReport:
+        """Return the verdict with all tables and charts, as the sweep's folder keeps them."""
+        from .results.sweep_report import SweepReport  # imported late, because matplotlib takes half a second
+
+        outline = self.outline
+        if not self.runs:
+            return JobReport("sweep", outline.name, NO_RUNS)
+        parts = SweepReport(self.runs, outline)
+        table = parts.ranking_table()
+        return JobReport(
+            kind="sweep",
+            name=outline.name,
+            verdict=parts.verdict(),
+            table=table.shorten(BEST_ROWS),
+            cautions=tuple(filter(None, (self.missing(), *self.notes(), outline.choice(self.runs)))),
+            tables=tuple(parts.two_way_tables()),
+            details=(table,) if len(table.rows) > BEST_ROWS else (),
+            figures=(parts.charts(),) if outline.spaces else (),
+        )
 
     def choice(self) -> str:
         """Compare the best configuration's test metric with the result of selecting on the test set."""
@@ -391,7 +429,7 @@ class Sweep:
 
     def _require_runs(self) -> list[Run]:
         if not self.runs:
-            raise ConfigError("No run of this sweep has ended yet.")
+            raise ConfigError(NO_RUNS)
         return self.runs
 
     # ---- the folder --------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ shorter.jsonl    the runs that were finished before the sweep got more rounds
 best.yaml        the experiment of the best configuration
 sweep.png        the figure
 progress.json    how far the sweep has come
+report.json      the answer, also as report.txt: see stored/report_files.py
 tune/            Ray Tune's own folder, if it was used
 .checkpoints/    without Ray Tune, the state of unfinished runs
 loggers.json     ids of the sweep in loggers

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raysim.cli.answers import Details, list_files
 from raysim.cli.common import FAILED, STOPPED, config_error, expand_home, read_study
-from raysim.cli.files import figure_file, save
+from raysim.cli.files import figure_file, save, write_figure
 from raysim.cli.plotting import (
     HEADLINE,
     AxisLabel,
@@ -30,6 +31,7 @@ from raysim.core.warning_categories import UnusedFieldWarning
 from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
+    from raysim.report.job_report import JobReport
     from raysim.report.units import Mode
     from raysim.report.view import Options
     from raysim.study.study import Study
@@ -41,7 +43,8 @@ def compare(
     runs: Annotated[
         list[str] | None,
         typer.Argument(
-            metavar="[RUN]... | STUDY.yaml [PATH=VALUE]...", help="Run folders, or a study (YAML)."
+            metavar="[RUN]... | STUDY.yaml [PATH=VALUE]... | FOLDER",
+            help="Run folders, a study (YAML), or the folder of a study, a sweep or a search of regimes.",
         ),
     ] = None,
     metric: Annotated[str | None, typer.Option(help=f"Metric to compare; {HEADLINE}.")] = None,
@@ -94,15 +97,18 @@ def compare(
         ),
     ] = None,
     context: typer.Context = None,  # pyright: ignore[reportArgumentType]
+    details: Details = False,
 ) -> None:
     """Compare runs, or run and compare a study.
 
     Prints a table and draws a figure. In a study, a line is the mean over seeds, in a band from minimum to maximum.
     With `tune`, every variant is tuned first, and a second figure shows its result against the number of trials.
+    Given the folder of a study, it prints the stored answer, and runs nothing.
     """
     preload("raysim.study.study")
-    from rich.console import Console
-
+    from raysim.job_folder import find_report
+    from raysim.report.job_answer import print_answer
+    from raysim.study.run_folders import study_root
     from raysim.study.study import Study
 
     given, options = list(runs or []), view_options(xscale, yscale, xlim, ylim, xlabel, ylabel, title, labels)
@@ -113,6 +119,14 @@ def compare(
             "--redo repeats one variant of a study (YAML). Use it without --ended and --fresh."
         )
     path = Path(out) if out else None
+    is_paper = str(out).endswith("/")
+    source = context and context.get_parameter_source("against")
+    has_against = bool(source and source.name != "DEFAULT")
+    if study is None and len(given) == 1 and (report := find_report(given[0])):
+        unusable = {"metric": metric, "against": has_against, "mode": mode, "seeds": seeds, "folder": folder}
+        unusable |= {"fresh": fresh, f"out {out}": is_paper, **options}
+        _show_stored(report, [name for name, value in unusable.items() if value], path, width, details)
+        return
     if study is None:
         compare_runs(given, metric, _mode(mode), against, path, width, options)
         return
@@ -122,23 +136,26 @@ def compare(
             UnusedFieldWarning,
             stacklevel=1,
         )
-    is_paper = str(out).endswith("/")
     file = path if path and is_paper else figure_file(path, study.name)
     inches = inches_of(width) if width else None
-    source = context and context.get_parameter_source("against")
-    panels = _panels(study, metric, tuple(against.split(",")), bool(source and source.name != "DEFAULT"))
+    panels = _panels(study, metric, tuple(against.split(",")), has_against)
     if ended:
         study.read(folder or "auto", tell=typer.echo)
     else:
+        _require_columns(study, panels or ())
         _run(study, folder or "auto", fresh, redo or [])
-    Console(highlight=False).print(study.printed(panels))
-    if is_paper:
-        typer.echo("\n".join(map(str, study.write(file, panels, inches, **options))))
-    else:
-        with fitting_width(width) as fit:
-            save(fit(study.figure(panels, **options)), file)
-            for name, figure in study.further_figures(panels).items():
-                save(fit(figure), figure_file(file.with_stem(f"{file.stem}-{name}"), study.name))
+    report = study.report(panels)
+    files = []
+    try:
+        if is_paper:
+            files = [f"{out} ({len(study.write(file, panels, inches, **options))} files)"]
+        else:
+            files = _write_figures(study, panels, file, width, options)
+    finally:  # a figure that cannot be drawn must not cost the answer
+        heading = list_files(files, study_root(folder or "auto", study.name))
+        if path and not (is_paper or path.suffix):
+            heading.append(f"For a folder with all tables and figures, add a slash: --out {out}/")
+        print_answer(report, heading, details)
     if study.tuning is not None and study.tuning.failed and not ended:
         raise typer.Exit(FAILED)
 
@@ -160,6 +177,43 @@ def verify(
 
     if not verify_cell(expand_home(folder), label, overrides or [], typer.echo):
         raise typer.Exit(FAILED)
+
+
+def _show_stored(
+    report: JobReport, unusable: list[str], out: Path | None, width: str | None, details: bool
+) -> None:
+    """Print the report of a folder. Its figure is written only on request, since the folder may be read-only."""
+    from raysim.report.job_answer import print_answer
+
+    if unusable:
+        cure = " Give the study's YAML file instead, and its folder with --folder." * (report.kind == "study")
+        raise config_error(
+            f"A folder's report is shown as it was stored, so --{unusable[0]} does not apply.{cure}"
+        )
+    files = []
+    if out:
+        with fitting_width(width) as fit:
+            files.append(write_figure(fit(report.figure()), figure_file(out, report.name)))
+    print_answer(report, list_files(files), details)
+
+
+def _write_figures(
+    study: Study, panels: tuple[Panel, ...] | None, file: Path, width: str | None, options: Options
+) -> list[Path]:
+    with fitting_width(width) as fit:
+        files = [write_figure(fit(study.figure(panels, **options)), file)]
+        for name, figure in study.further_figures(panels).items():
+            further = figure_file(file.with_stem(f"{file.stem}-{name}"), study.name)
+            files.append(write_figure(fit(figure), further))
+    return files
+
+
+def _require_columns(study: Study, panels: tuple[Panel, ...]) -> None:
+    """Refuse a wrong ``--metric`` or ``--against`` before the runs."""
+    from raysim.study.summary import require_possible
+
+    if columns := [column for panel in panels for column in (panel.metric, *panel.against) if column]:
+        require_possible(columns, study.variants.values(), study.target)
 
 
 def _panels(
@@ -184,7 +238,7 @@ def _study(given: list[str], seeds: int | None) -> Study | None:
     if not given:
         raise config_error("Nothing to compare. Give run folders, a study (YAML), --rules or --attacks.")
     path = Path(given[0])
-    if path.suffix not in (".yaml", ".yml"):
+    if path.suffix.lower() not in (".yaml", ".yml"):
         return None
     return read_study(path, given[1:], seeds).anchored(expand_home(path).parent)
 

@@ -92,6 +92,11 @@ def _content(file: Path) -> bytes:
 
 def save(figure: Figure, file: Path) -> None:
     """Write a figure, and print the file's name."""
+    typer.echo(str(write_figure(figure, file)))
+
+
+def write_figure(figure: Figure, file: Path) -> Path:
+    """Write a figure, and return its file."""
     from raysim.files.staging import staged_file
 
     with staged_file(file) as new:
@@ -99,7 +104,7 @@ def save(figure: Figure, file: Path) -> None:
             figure.savefig(new, dpi=150, **_SIGNED.get(file.suffix.lower(), {}))
         except (OSError, ValueError) as error:
             raise config_error(f"The figure cannot be written to {file}: {error}.") from None
-    typer.echo(str(file))
+    return file
 
 
 def target(file: Path, ending: str, known: str) -> Path:

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raysim.cli.answers import Details, list_files
 from raysim.cli.common import DIVERGED, FAILED, STOPPED, config_error, expand_home, text
-from raysim.cli.files import Out, figure_file, save, target
+from raysim.cli.files import Out, figure_file, target, write_figure
 from raysim.core.machine.imports import preload
 from raysim.files.folder_names import command
 from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
     from raysim.tuning import Sweep, VariantSweep
-
-_ROWS = 40  # configurations to print
 
 
 @tolerate_closing()
@@ -50,6 +48,7 @@ def sweep(
             help="Resume the sweep if the folder holds it, else start it; for scripts that are run again.",
         ),
     ] = False,
+    details: Details = False,
 ) -> None:
     """Try many values of an experiment's fields, and save the best."""
     preload("raysim.tuning")
@@ -66,7 +65,7 @@ def sweep(
             err=True,
         )
         raise typer.Exit(STOPPED) from None
-    _close(opened, quiet)
+    _close(opened, quiet, details)
 
 
 @tolerate_closing()
@@ -83,6 +82,7 @@ def regimes(
     ] = None,
     fresh: Annotated[bool, typer.Option("--fresh", help="Repeat runs that have already finished.")] = False,
     quiet: Annotated[bool, typer.Option("--quiet", help="Do not report each stage of the search.")] = False,
+    details: Details = False,
 ) -> None:
     """Find where larger batches or cohorts stop helping, and predict.
 
@@ -91,7 +91,9 @@ def regimes(
     """
     from rich.console import Console
 
+    from raysim.report.job_answer import print_answer
     from raysim.report.written_table import csv
+    from raysim.stored.storage import as_place
     from raysim.tuning import Regimes
     from raysim.user_code.import_paths import looked_for_in
 
@@ -112,19 +114,24 @@ def regimes(
             "The search was stopped. Repeat the command to continue; regimes are fitted at the end.", err=True
         )
         raise typer.Exit(STOPPED) from None
-    console.print(probe.printed())
-    typer.echo(probe.text())
-    for name in probe.predicted_files():
-        typer.echo(f"{str(place).rstrip('/')}/predicted/{name}")
-    if table is not None:
-        try:
-            table.write_text(csv(probe.table()), encoding="utf-8")
-        except OSError as error:
-            raise config_error(f"The table cannot be written to {table}: {error}.") from None
-        typer.echo(str(table))
-    save(probe.figure(), file)
+    root = as_place(place)
+    files: list[Path | str] = [f"{root}/predicted/{name}" for name in probe.predicted_files()]
+    try:
+        if table is not None:
+            files.append(_write_table(csv(probe.table()), table))
+        files.append(write_figure(probe.figure(), file))
+    finally:  # a file that cannot be written must not cost the answer
+        print_answer(probe.report(), list_files(files, root), details)
     if probe.errors:
         raise typer.Exit(FAILED)
+
+
+def _write_table(content: str, file: Path) -> Path:
+    try:
+        file.write_text(content, encoding="utf-8")
+    except OSError as error:
+        raise config_error(f"The table cannot be written to {file}: {error}.") from None
+    return file
 
 
 def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep | VariantSweep:
@@ -136,46 +143,38 @@ def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bo
         return sweep_in(text(source), overrides, "auto" if folder is None else as_place(folder), source)
     if not resume:
         raise config_error(
-            f"{source} is a folder. Resume the sweep in it with: {command('sweep', '--resume', source)}"
+            f"{source} is a folder. Resume the sweep in it with: {command('sweep', '--resume', source)}; or see its "
+            f"results with: {command('compare', source)}"
         )
     if folder:
         raise config_error("A sweep is resumed in its own folder: leave out --folder.")
     return (VariantSweep if sweep_folder.VARIANTS in entries(source) else Sweep).read(source, overrides)
 
 
-def _name_rest(sweeps: Iterable[Sweep]) -> None:
-    for each in sweeps:
-        if each.runs and (more := len(each.table()) - _ROWS) > 0:
-            typer.echo(f"and {more} more in {each.folder}/trials.parquet")
-
-
-def _close(found: Sweep | VariantSweep, quiet: bool) -> None:
-    """Print the table and the files. Exit with an error if there is no best configuration."""
-    from rich.console import Console
-
+def _close(found: Sweep | VariantSweep, quiet: bool, details: bool) -> None:
+    """Print the files and the answer. Exit with an error if there is no best configuration."""
+    from raysim.report.job_answer import print_answer
     from raysim.stored.storage import content
-    from raysim.tuning import Sweep
 
+    folder = found.folder
+    assert folder is not None, "the command always gives one"
+    has_best = content(folder, "best.yaml") is not None
     if quiet:
-        typer.echo(str(found.folder))
+        typer.echo(str(folder))
     else:
-        Console(highlight=False).print(found.printed(_ROWS))
-        _name_rest([found] if isinstance(found, Sweep) else found.variants.values())
-        if comparison := found.choice():
-            typer.echo(comparison)
-        typer.echo(f"figure  {found.folder}/sweep.png")
-    lost = len(found.failed)
-    if lost and not quiet:
-        typer.echo(f"{lost} of {len(found.runs)} runs failed; --resume runs them again.", err=True)
-    if found.folder is not None and content(found.folder, "best.yaml") is not None:
-        if isinstance(found.folder, Path):
-            best = command("run", found.folder / "best.yaml")
-        else:
-            best = f"{found.folder}/best.yaml; download it with: {command('fetch', found.folder)}"
-        if not quiet:
-            typer.echo(f"best    {best}")
-    elif not lost:
-        typer.echo(found.why_no_best(), err=True)
-        raise typer.Exit(DIVERGED)
-    if lost:
+        heading = list_files([f"{folder}/sweep.png"], folder)
+        if has_best and isinstance(folder, Path):
+            heading.append(f"Run the best with: {command('run', folder / 'best.yaml')}")
+        elif has_best:
+            heading.append(f"The best is {folder}/best.yaml; download it with: {command('fetch', folder)}")
+        if found.failed:
+            typer.echo(
+                f"{len(found.failed)} of {len(found.runs)} runs failed; --resume runs them again.", err=True
+            )
+        print_answer(found.report(), heading, details)
+    if found.failed:
         raise typer.Exit(FAILED)
+    if not has_best:
+        if quiet:  # otherwise it is the verdict
+            typer.echo(found.why_no_best(), err=True)
+        raise typer.Exit(DIVERGED)

@@ -16,6 +16,7 @@ from raysim.core.plugin import ConfigError, Plugin, field_types
 from raysim.describe import commands, docstrings, markdown, members
 from raysim.describe.known_parts import PARTS, catalogue, fields, known_as
 from raysim.report import columns
+from raysim.report.job_report import JobReport
 from raysim.rules.aliases import ALIASES
 from raysim.spec.registry import KINDS
 from raysim.study.variants import Panel, StudyConfig
@@ -93,9 +94,10 @@ PLUMBING = {
     "ServerState": "from_stored stored",
     "Shards": "of",
     "Simulation": "check cohort_size given_model",
+    "JobReport": "from_json html to_json",
     "Study": "anchored count_runs printed",
     "Sweep": "definition hold_open outline printed read_runs search",
-    "VariantSweep": "printed values_text winner_runs winners_table",
+    "VariantSweep": "bare_winners_table cautions chart_searches printed values_text winner_runs winners_table",
     "Term": "picked rows without_last",
     "Vocabulary": "notes",
     "streams": "mix square_root",
@@ -333,6 +335,8 @@ def _studies() -> Iterator[str]:
     yield from _part("The block study", StudyConfig)
     yield from _part("Panel", Panel)
     yield from _thing("Study", raysim.Study)
+    yield from ("### The function read_report", *members.function("read_report", raysim.read_report))
+    yield from _thing("JobReport", JobReport)
     yield "## Sweeps"
     yield from _part("The block sweep", definition.SweepConfig)
     yield "### Search spaces"

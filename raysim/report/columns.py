@@ -129,7 +129,7 @@ TOTALS = ColumnGroup(
             "seconds",
             "wall time spent in rounds, without start-up and evaluation. It differs from run to run.",
             unit="s",
-            label="time in rounds",
+            label="wall time",
             better="min",
         ),
         ColumnInfo(

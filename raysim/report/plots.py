@@ -250,24 +250,38 @@ def finish_panel(
     name = "loss" if len(drawn) > 1 else axis_label(drawn[0], y_unit)
     panel.set_xlabel(literal(axis_label(x, x_unit) if view.xlabel is None else str(view.xlabel)))
     panel.set_ylabel(literal(name if view.ylabel is None else str(view.ylabel)))
-    ends = np.array([all_values({name: table}, [x]).max(initial=0) for name, table in runs.items()])
-    x_spreads = _decades(ends[ends > 0]) > 1  # otherwise the cheapest run would be a line at the edge
-    spreads = lambda ys: (
-        _decades(ys) > (1 if "loss" in drawn[0] or is_loss(drawn[0]) else 2) and y_unit != "%"
-    )
-    y_scale, top, cut = view.yscale or _scale_for(spreads(ys), view.ylim), None, "the start"
-    if is_loss(drawn[0]) and view.xlim is None and view.ylim is None:
-        top = _top_after_start(runs, x, drawn, y_scale)
-        if (below_explosions := _top_of_sound_runs(runs, drawn, y_scale)) is not None:
-            top, cut = below_explosions, "what rises"
-    if top is not None:
-        y_scale = view.yscale or _scale_for(spreads(ys[ys <= top]), None)
+    x_scale, y_scale, top, cut = choose_scales(runs, x, drawn, view)
     panel.xaxis.set_major_locator(Even(whole=x == "round"))
-    _set_axis(panel, "x", x, xs, per_x, view.xscale or _scale_for(x_spreads, view.xlim), view.xlim)
+    _set_axis(panel, "x", x, xs, per_x, x_scale, view.xlim)
     _set_axis(panel, "y", drawn[0], ys, per_y, y_scale, view.ylim)
     if top is not None:
         _cut_above(panel, top / per_y, ys.max() / per_y, cut)
     quieten(panel)
+
+
+def choose_scales(
+    runs: dict[str, DataFrame], x: str, drawn: list[str], view: View = _AUTOMATIC
+) -> tuple[Scale, Scale, float | None, str]:
+    """Return the scales of both axes, the largest loss to show if some are cut off, and what these are."""
+    ends = np.array([all_values({name: table}, [x]).max(initial=0) for name, table in runs.items()])
+    x_spreads = _decades(ends[ends > 0]) > 1  # otherwise the cheapest run would be a line at the edge
+    ys = all_values(runs, drawn)
+
+    def spreads(values: np.ndarray) -> bool:
+        decades = 1 if "loss" in drawn[0] or is_loss(drawn[0]) else 2
+        return _decades(values) > decades and unit_of(runs, drawn[0])[1] != "%"
+
+    y_scale = view.yscale or _scale_for(spreads(ys), view.ylim)
+    top = None
+    cut = "the start"
+    if is_loss(drawn[0]) and view.xlim is None and view.ylim is None:
+        top = _top_after_start(runs, x, drawn, y_scale)
+        if (below_explosions := _top_of_sound_runs(runs, drawn, y_scale)) is not None:
+            top = below_explosions
+            cut = "what rises"
+    if top is not None:
+        y_scale = view.yscale or _scale_for(spreads(ys[ys <= top]), None)
+    return view.xscale or _scale_for(x_spreads, view.xlim), y_scale, top, cut
 
 
 def _top_after_start(runs: dict[str, DataFrame], x: str, drawn: list[str], scale: Scale) -> float | None:
@@ -314,13 +328,20 @@ def _cut_above(panel: Axes, top: float, highest: float, what: str) -> None:
 
 def show_differences(panel: Axes, runs: dict[str, DataFrame], y: str) -> None:
     """Fit the axis of a rising metric to the second halves of the curves, if these take less than half of it."""
+    limits = limits_of_differences(runs, y, panel.dataLim.y0, panel.dataLim.y1)
+    if limits and panel.get_yscale() == "linear":
+        panel.set_ylim(*limits)
+
+
+def limits_of_differences(
+    runs: dict[str, DataFrame], y: str, bottom: float, top: float
+) -> tuple[float, float] | None:
+    """Return the limits for ``show_differences``, given the range of what is drawn; None to show all."""
     later = all_values({name: table.iloc[(len(table) - 1) // 2 :] for name, table in runs.items()}, [y])
-    if len(later) < 3 * len(runs) or panel.get_yscale() != "linear":
-        return
-    top = panel.dataLim.y1
-    span = top - later.min() / unit_of(runs, y)[0]
-    if 0 < span < panel.dataLim.height / 2:
-        panel.set_ylim(top - 1.4 * span, top + 0.06 * span)
+    if len(later) < 3 * len(runs):
+        return None
+    span = top - float(later.min()) / unit_of(runs, y)[0]
+    return (top - 1.4 * span, top + 0.06 * span) if 0 < span < (top - bottom) / 2 else None
 
 
 def _decades(values: np.ndarray) -> float:

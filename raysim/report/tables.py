@@ -83,7 +83,7 @@ def _closing_rows(result: EndedRun) -> list[tuple[str, str]]:
         rows.append((label(name), data_size(total) + each))
     spent = [name for name in ("top_bits_up", "top_bits_down", *PRIVACY) if name in metrics]
     rows += [(label(name), with_unit(name, float(metrics[name].iloc[-1])) + since) for name in spent]
-    rows.append(("time in rounds", duration(result.seconds)))
+    rows.append(("wall time", duration(result.seconds)))
     if result.folder is not None:
         rows.append(("folder", str(result.folder)))
         figure = f"{result.folder}/figures/learning_curve.png"

@@ -41,6 +41,8 @@ class WrittenTable:
         keys: the number of columns that name a row.
         sums: the number of last rows that sum up the others.
         underlined: cells that are not significantly worse than the bold ones.
+        runs: the runs behind some cells, as (row, column, paths from the job's folder). The path of a trial is that
+            of its sweep, followed by "#TRIAL-SEED".
     """
 
     title: str
@@ -53,6 +55,29 @@ class WrittenTable:
     keys: int = 1
     sums: int = 0
     underlined: frozenset[tuple[int, int]] = frozenset()
+    runs: tuple[tuple[int, int, tuple[str, ...]], ...] = ()
+
+    def shorten(self, max_rows: int) -> WrittenTable:
+        """Return the table with at most so many rows. Sums are kept first, and then rows with marks."""
+        count = len(self.rows)
+        if count <= max_rows:
+            return self
+        marked = [i for marks in (self.bold, self.underlined) for i, _ in sorted(marks)]
+        by_priority = list(dict.fromkeys([*range(count - self.sums, count), *marked, *range(count)]))
+        places = {old: new for new, old in enumerate(sorted(by_priority[:max_rows]))}
+        rows = [list(row) for row in self.rows]
+        for above, row in itertools.pairwise(
+            rows[: count - self.sums]
+        ):  # a group's first row may be left out
+            row[: self.keys - 1] = [row[j] or above[j] for j in range(self.keys - 1)]
+        return replace(
+            self,
+            rows=tuple(tuple(rows[i]) for i in places),
+            bold=frozenset((places[i], j) for i, j in self.bold if i in places),
+            underlined=frozenset((places[i], j) for i, j in self.underlined if i in places),
+            notes=(f"Only {max_rows} of the {count:,} rows are shown.", *self.notes),
+            runs=tuple((places[i], j, paths) for i, j, paths in self.runs if i in places),
+        )
 
     def _headings(self) -> list[str]:
         return [", ".join(filter(None, key)) for key in zip(*self.groups, self.columns, strict=True)]
@@ -179,6 +204,7 @@ def cross_table(
     bold: Collection[tuple[Key, Key]] = (),
     transposed: bool = False,
     underlined: Collection[tuple[Key, Key]] = (),
+    runs: Collection[tuple[Key, Key, tuple[str, ...]]] = (),
 ) -> WrittenTable:
     """Return a table whose rows and columns may be grouped.
 
@@ -189,6 +215,7 @@ def cross_table(
         bold: the highlighted ones.
         transposed: swap rows and columns.
         underlined: the cells that are not significantly worse than the bold ones.
+        runs: the runs behind some cells, after their row and column.
     """
     if transposed:
         swapped = {(b, a): text for (a, b), text in cells.items()}
@@ -198,6 +225,7 @@ def cross_table(
             swapped,
             {(b, a) for a, b in bold},
             underlined={(b, a) for a, b in underlined},
+            runs=[(b, a, paths) for a, b, paths in runs],
         )
     down, across = (
         {key: i for i, key in enumerate(dict.fromkeys(keys))} for keys in zip(*cells, strict=True)
@@ -221,6 +249,7 @@ def cross_table(
         groups=tuple(groups),
         keys=width,
         underlined=frozenset((down[a], width + across[b]) for a, b in underlined),
+        runs=tuple((down[a], width + across[b], paths) for a, b, paths in runs),
     )
 
 
@@ -229,7 +258,8 @@ def transpose(table: WrittenTable) -> WrittenTable:
     columns, *rows = zip(table.columns, *table.rows, strict=True)
     bold = frozenset((j - 1, i + 1) for i, j in table.bold)
     underlined = frozenset((j - 1, i + 1) for i, j in table.underlined)
-    return replace(table, columns=columns, rows=tuple(rows), bold=bold, underlined=underlined)
+    runs = tuple((j - 1, i + 1, paths) for i, j, paths in table.runs)
+    return replace(table, columns=columns, rows=tuple(rows), bold=bold, underlined=underlined, runs=runs)
 
 
 def write(tables: Sequence[WrittenTable], format: Format) -> str:

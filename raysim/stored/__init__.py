@@ -14,6 +14,7 @@ client_models.py    reads one client's own model from a checkpoint
 reading.py          reads a folder for results, figures and commands
 checkpoint.py       writes, uploads, finds and reads checkpoints
 row_files.py        writes and reads the rows that clients keep, without copying all of them
+report_files.py     keeps the report of a study, sweep or search of regimes, and knows when it is outdated
 mirror.py           keeps a working folder and a URL alike, for sweeps and probes
 owner.py            decides who may write and delete: one process, and only raysim's own files
 manifest.py         records what a run has written, and checks files against that record

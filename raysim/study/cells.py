@@ -6,7 +6,8 @@ import functools
 import math
 import statistics
 from collections import Counter
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import get_args
 
 import numpy as np
@@ -30,12 +31,16 @@ class Cells:
         tests: the column's values, and which of them differ clearly.
         baseline: the variant over which wins and speed-ups are counted.
         target: that up to which this column counts, if it does.
+        folders: the names of the runs' folders, by label.
+        is_tested: False to show only means and ranks.
     """
 
     runs: Runs
     tests: PairwiseTests
     baseline: str
     target: dict[str, float] | None = None
+    folders: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    is_tested: bool = True
 
     @property
     def grid(self) -> Grid:
@@ -83,7 +88,7 @@ class Cells:
 
     def close_to_best(self, condition: str) -> list[str]:
         """Return the variants that are not significantly worse than the best."""
-        return self.best(condition) and self.tests.close_to_best(condition)
+        return self.tests.close_to_best(condition) if self.is_tested and self.best(condition) else []
 
     def texts(self, condition: str) -> dict[str, str]:
         """Return each variant's cell."""
@@ -154,10 +159,10 @@ class Cells:
                     0.5 if own == other or equal(own, other) else other < own for other in scores.values()
                 )
                 ranks[variant].append(0.5 + sum(places))
-        if len(ranks) < 2 or len(ranks[self.baseline]) < 2:
+        if len(ranks) < 2 or len(ranks.get(self.baseline, ())) < 2:
             return {}
         rows = {"mean rank": {variant: f"{statistics.fmean(each):.1f}" for variant, each in ranks.items()}}
-        if self.seeds > 1:
+        if self.seeds > 1 and self.is_tested:
             rivals = [variant for variant in self.grid.variants if variant != self.baseline]
             rows["/".join(get_args(Answer))] = {variant: self._count_answers(variant) for variant in rivals}
             rows["overall"] = {
@@ -181,5 +186,27 @@ class Cells:
         underlined = {((variant,), levels[c]) for c in levels for variant in self.close_to_best(c)}
         title = f"{name}: {'' if self.target else 'final '}{self.heading}, {self.spread}"
         has_rows_of_conditions = transposed == bool(self.grid.axes)
-        table = cross_table(title, (("variant",), axes), cells, bold, has_rows_of_conditions, underlined)
+        runs = [
+            ((v,), levels[c], names) for c in levels for v, names in self.grid.under(c, self.folders).items()
+        ]
+        table = cross_table(
+            title, (("variant",), axes), cells, bold, has_rows_of_conditions, underlined, runs=runs
+        )
         return replace(table, sums=len(sums) if has_rows_of_conditions else 0)
+
+
+def tabulate_columns(
+    name: str, columns: Sequence[Cells], ranked: Sequence[Cells], transposed: bool = False
+) -> WrittenTable:
+    """Return several columns of a study without conditions, with marks in the ``ranked`` ones."""
+    return cross_table(
+        f"{name}: final values, {columns[0].spread}",
+        (("variant",), ("",)),
+        {((v,), (c.heading,)): text for c in columns for v, text in c.texts("").items()},
+        bold={((v,), (c.heading,)) for c in ranked for v in c.best("")},
+        transposed=transposed,
+        underlined={((v,), (c.heading,)) for c in ranked for v in c.close_to_best("")},
+        runs=[
+            ((v,), (c.heading,), names) for c in columns for v, names in c.grid.under("", c.folders).items()
+        ],
+    )

@@ -125,6 +125,11 @@ class StudyPlan:
         """The number of compared runs in each cell."""
         return self.settings.seeds or self.default_seeds
 
+    @property
+    def at(self) -> At:
+        """Which value of a run counts."""
+        return self.tuning.at if self.tuning else self.settings.at or "last"
+
     def variants(self) -> dict[str, Simulation]:
         """Return the experiments by label, without ablations and sensitivity."""
         return {label: cell.experiment for label, cell in self.cells.items() if cell.origin is None}

@@ -66,16 +66,22 @@ def collect_results(plan: StudyPlan, every_run: dict[str, list[pd.DataFrame]]) -
 
 
 def build_tables(results: StudyResults, panels: tuple[Panel, ...] | None = None) -> StudyTables:
-    """Return the report from which all tables, figures and files are made; ``panels`` replace the study's."""
+    """Return the source of all tables, figures and files; ``panels`` replace the study's."""
     runs = results.require_runs()
     plan = results.plan
     settings = plan.settings
     tuning = plan.tuning
     variants = {label: cell.compared.written for label, cell in plan.cells.items()}
+    every_run = runs | results.derived_runs
+    folders = {
+        label: tuple(f"{cell.slug}-{table.attrs.get('seed')}" for table in every_run[label])
+        for label, cell in plan.cells.items()
+        if label in every_run
+    }
     return StudyTables(
         name=settings.name,
         variants=variants,
-        every_run=runs | results.derived_runs,
+        every_run=every_run,
         seeds=plan.seeds,
         panels=panels or settings.panels,
         columns=settings.columns,
@@ -87,12 +93,13 @@ def build_tables(results: StudyResults, panels: tuple[Panel, ...] | None = None)
         further=lambda: [tuning.chosen_values()] if tuning else [],
         meanings=results.meanings or Meanings(variants),
         tuned_by=tuning.metric if tuning else None,
-        at=tuning.at if tuning else settings.at or "last",
+        at=plan.at,
         remarks=results.remarks,
         transpose=settings.transpose,
         derived=settings.derived,
         order=plan.variant_order(),
         best_by=plan.best_round_metric(),
+        folders=folders,
     )
 
 

@@ -27,6 +27,7 @@ from raysim.study.kept_code import KeptCode
 from raysim.study.plan import Cell, PlannedRun, StudyPlan
 from raysim.study.planning import complete_cells
 from raysim.study.results import StudyResults, collect_results, draw_figure
+from raysim.study.stored_study import write_outline
 from raysim.study.study_runs import COMPARED, StudyRuns
 from raysim.study.variants import StaleRuns
 
@@ -144,12 +145,12 @@ class _StudyJob:
             self._complete_cells(labels)
             for label in labels:
                 self._runs.read_stored(label, self._list_runs(label))
-            report_start(self._root)
+            self._start()
             run_searches(map(self._build_search, labels))
             return
         folder = self._root and run_folders.inside(self._root, run_folders.TUNING)
         with tuning.hold_open(folder, fresh) as searches:
-            report_start(self._root)
+            self._start()
             if tuning.varies_loss:  # the metric that the compared runs share then depends on all winners
                 with validation.without_trial_warnings():
                     trials = [
@@ -163,6 +164,11 @@ class _StudyJob:
                 label for label in labels if tuning.varies_loss or not searches[label].work.runs
             )
             run_searches(itertools.starmap(self._build_search, searches.items()))
+
+    def _start(self) -> None:
+        if self._root:
+            write_outline(self._plan, self._root)
+        report_start(self._root)
 
     def results(self) -> StudyResults:
         return collect_results(self._completed_plan(), self._runs.by_label())

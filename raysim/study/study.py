@@ -21,8 +21,8 @@ from raysim.files.file_paths import anchor_paths
 from raysim.files.folder_names import expanded, require_folder_name
 from raysim.files.kept_inputs import keep_inputs
 from raysim.report.headline import headline
+from raysim.report.job_report import JobReport
 from raysim.report.judging import At
-from raysim.report.notebook import image
 from raysim.report.tables import all_tables
 from raysim.report.units import count_text, is_cost
 from raysim.report.view import Options
@@ -32,6 +32,7 @@ from raysim.runtime.snapshot.snapshot import as_job
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
 from raysim.spec.sweep_overrides import read_tree
+from raysim.stored.report_files import renew_report
 from raysim.study import (
     redoing,
     run_folders,
@@ -55,6 +56,7 @@ from raysim.study.protocol import describe_protocol
 from raysim.study.results import StudyResults, build_tables, draw_figure
 from raysim.study.running import read_results, run_plan
 from raysim.study.study_figures import draw_derived
+from raysim.study.study_report import build_report
 from raysim.study.study_tables import StudyTables
 from raysim.study.variants import HEAT_MAP, Panel
 from raysim.user_code.import_paths import looked_for_in
@@ -260,7 +262,7 @@ class Study:
         """Table and figure, once the study has run."""
         if not self.runs:
             return None
-        return self.table("html") + image(self.figure(), f"{self.name}: curves of all variants")
+        return self.report().html(self.figure())
 
     @classmethod
     def from_yaml(
@@ -370,7 +372,7 @@ class Study:
         root = run_folders.study_root(folder, self.name)
         if isinstance(redo, str):
             redo = [redo]
-        with report_job("study", self.name, progress, tell):
+        with report_job("study", self.name, progress, tell), renew_report(root, self.report):
             if root is not None and redo:
                 redoing.set_variants_aside(self._edited_results().plan, root, redo)
             plan = self._renew_plan(stored=None if fresh else root)
@@ -486,6 +488,14 @@ class Study:
         if format is None:
             return self._tables().difference_numbers()
         return write([self._tables().differences()], format)
+
+    def report(self, panels: tuple[Panel, ...] | None = None) -> JobReport:
+        """Return the verdict with all tables and curves, as the study's folder keeps them.
+
+        Args:
+            panels: panels to use instead of the study's.
+        """
+        return build_report(self._edited_results(), panels)
 
     def _tables(self, panels: tuple[Panel, ...] | None = None) -> StudyTables:
         return build_tables(self._edited_results(), panels)

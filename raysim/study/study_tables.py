@@ -18,7 +18,7 @@ from raysim.report.units import PRIVACY, Mode, direction, is_cost, is_total, lab
 from raysim.report.written_table import WrittenTable, cross_table, transpose
 from raysim.simulation import Simulation
 from raysim.study import budgets, validation
-from raysim.study.cells import Cells
+from raysim.study.cells import Cells, tabulate_columns
 from raysim.study.comparable import Meanings
 from raysim.study.derived import Derived
 from raysim.study.differences import difference_numbers, difference_table
@@ -26,7 +26,7 @@ from raysim.study.grid import Grid
 from raysim.study.pairwise_tests import OVERALL, PairwiseTests
 from raysim.study.samples import read_samples
 from raysim.study.variants import HEAT_MAP, Panel
-from raysim.study.verdict import WITHIN, describe_verdicts
+from raysim.study.verdict import ONE_SEED, WITHIN, describe_verdicts
 
 
 class TuningFacts(Protocol):
@@ -62,6 +62,7 @@ class StudyTables:
         derived: its ablations and the variants of its sensitivity.
         order: all variants; a variant's place decides its colour.
         best_by: the column and direction by which each run's best round is chosen, if tuning has not chosen one.
+        folders: the names of the runs' folders, by label.
     """
 
     name: str
@@ -84,6 +85,7 @@ class StudyTables:
     derived: Sequence[Derived]
     order: Sequence[str]
     best_by: tuple[str, Mode] | None
+    folders: Mapping[str, tuple[str, ...]]
 
     @property
     def grid(self) -> Grid | None:
@@ -175,18 +177,24 @@ class StudyTables:
         """Return each variant's differences to the baseline; see ``Study.differences``."""
         return difference_numbers(list(map(self.tests, self.compared_columns())), self.baseline)
 
-    def differences(self) -> WrittenTable:
-        """Return the paired differences with units, and below them the verdicts."""
-        columns = self.compared_columns()
-        ranked = list(self.ranked_metrics())
+    def judged_columns(self) -> list[str]:
+        """Return the columns that get a verdict."""
         if self.grid is not None:
-            ranked = [self.main_column()]
-        elif self.target:
-            costs = list(filter(is_total, columns))
+            return [self.main_column()]
+        ranked = list(self.ranked_metrics())
+        if self.target:
+            costs = list(filter(is_total, self.compared_columns()))
             ranked = ranked if self.tuned_by else []
             if set(ranked).isdisjoint(costs):  # the target asks for costs in any case
                 ranked += costs
-            columns = list(dict.fromkeys([*costs, *ranked]))
+        return ranked
+
+    def differences(self) -> WrittenTable:
+        """Return the paired differences with units, and below them the verdicts."""
+        columns = self.compared_columns()
+        ranked = self.judged_columns()
+        if self.grid is None and self.target:
+            columns = list(dict.fromkeys([*filter(is_total, columns), *ranked]))
         table = difference_table(self.name, list(map(self.tests, columns)), self.baseline, ranked)
         conditions: list[str | None] = list(self.layout.conditions)
         if len(conditions) > 1:
@@ -273,7 +281,7 @@ class StudyTables:
         for name in (column, *(self.target or ())):
             require_column(self.runs, name)
         target = self.target if is_cost(column) else None
-        return Cells(self.runs, self.tests(column), self.baseline, target)
+        return Cells(self.runs, self.tests(column), self.baseline, target, self.folders)
 
     def _named_columns(self) -> list[str]:
         """The columns that the study names anywhere."""
@@ -359,16 +367,21 @@ class StudyTables:
             return [*tables, last]
         if self.seeds > 1:
             return [*tables, last, self.differences()]
-        return [*tables, replace(last, notes=(*last.notes, "One seed cannot tell a difference from chance."))]
+        return [*tables, replace(last, notes=(*last.notes, ONE_SEED))]
 
-    def final_values(self) -> list[WrittenTable]:
-        """Return the final values with units, and the further tables."""
+    def final_values(self, main_first: bool = False) -> list[WrittenTable]:
+        """Return the final values with units, and the further tables; with ``main_first`` the first has the notes."""
         if self.grid is None:
             tables = [self._plain_table()]
         else:
-            tables = [self.cells(name).table(self.name, self.transpose) for name in self._two_way_columns()]
+            columns = self._two_way_columns()
+            if main_first:
+                columns = dict.fromkeys([self.main_column(), *columns])
+            tables = [self.cells(name).table(self.name, self.transpose) for name in columns]
         said = (*notes(all_tables(self.runs)), *self.measure_notes(), *self.remarks, *self._explain_marks())
-        return [*tables[:-1], replace(tables[-1], notes=said), *self.further()]
+        place = 0 if main_first else -1
+        tables[place] = replace(tables[place], notes=said)
+        return [*tables, *self.further()]
 
     def _plain_table(self) -> WrittenTable:
         numbers = self.numbers()
@@ -385,8 +398,15 @@ class StudyTables:
                 underlined |= {(places[variant], j) for variant in cells.close_to_best("")}
                 for row in rows:
                     row[j] += cells.speed_up(row[0], "")
+        folders = [
+            (i, j, self.folders.get(v, ())) for v, i in places.items() for j in range(1, len(table.columns))
+        ]
         table = replace(
-            table, rows=tuple(map(tuple, rows)), bold=frozenset(bold), underlined=frozenset(underlined)
+            table,
+            rows=tuple(map(tuple, rows)),
+            bold=frozenset(bold),
+            underlined=frozenset(underlined),
+            runs=tuple(folders),
         )
         return transpose(table) if self.transpose else table
 
@@ -400,16 +420,8 @@ class StudyTables:
         said = (*self.measure_notes(), *self.remarks, *self._explain_marks())
         if self.grid is not None:
             return {c.tests.column: replace(c.table(self.name, self.transpose), notes=said) for c in columns}
-        texts = {((v,), (c.heading,)): text for c in columns for v, text in c.texts("").items()}
         ranked = [c for c in columns if self._is_ranked(c.tests.column)]
-        table = cross_table(
-            f"{self.name}: final values, {columns[0].spread}",
-            (("variant",), ("",)),
-            texts,
-            bold={((v,), (c.heading,)) for c in ranked for v in c.best("")},
-            transposed=self.transpose,
-            underlined={((v,), (c.heading,)) for c in ranked for v in c.close_to_best("")},
-        )
+        table = tabulate_columns(self.name, columns, ranked, self.transpose)
         return {main: replace(table, notes=said)}
 
     def _explain_marks(self) -> Iterator[str]:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from raysim.report.units import is_cost, label
 from raysim.study.estimates import FAILURE, LEVEL, LUCK_CORRELATION, TOLERANCE
-from raysim.study.pairwise_tests import PairwiseTests
+from raysim.study.grid import Grid
+from raysim.study.pairwise_tests import OVERALL, PairwiseTests
 
 WITHIN = f"within {100 * TOLERANCE:g} %"
+MAX_NAMES = 5  # in a short sentence
+ONE_SEED = "One seed cannot tell a difference from chance."
 SECOND_LOOK = (
     f"If you add seeds and look again, the chance of a false winner rises from {100 * LEVEL:g} % to at most "
     f"{200 * LEVEL:g} %."
@@ -19,6 +23,70 @@ SECOND_LOOK = (
 def quote_names(variants: Iterable[str]) -> str:
     """Return labels for a sentence."""
     return ", ".join(f'"{variant}"' for variant in variants)
+
+
+def quote_few(names: Sequence[str]) -> str:
+    """Return the first few labels, and the number of the others."""
+    if len(names) <= MAX_NAMES:
+        return quote_names(names)
+    return f"{quote_names(names[: MAX_NAMES - 2])} and {len(names) - MAX_NAMES + 2:,} more"
+
+
+def name_cells(labels: Collection[str], grid: Grid) -> str:
+    """Return a few labels for a sentence, with a variant's name in the place of all its cells."""
+    whole = {v for v in grid.variants if all(grid.label(v, c) in labels for c in grid.conditions)}
+    names = {name: variant for name, _, variant in grid.cells() if variant in whole}
+    return quote_few(list(dict.fromkeys(names.get(name, name) for name in labels)))
+
+
+def summarise_verdict(tests: PairwiseTests) -> str:
+    """Return the verdict on a column across all conditions, in one or two sentences."""
+    grid = tests.grid
+    if len(grid.variants) < 2:
+        return f"Only {quote_names(grid.variants)} has run, so there is nothing to compare."
+    condition = OVERALL if len(grid.conditions) > 1 else grid.conditions[0]
+    if all(len(sample.values) < 2 for sample in tests.samples.values()):
+        return f"{describe_best_means(tests)} {ONE_SEED}"
+    best = tests.best(condition)
+    if not best or not any(map(tests.best, grid.conditions)):
+        return describe_best_means(tests)
+    others = _others_by_answer(tests, best, condition)
+    patterns = {
+        "better": "loses to {} on a typical seed",
+        "worse": "beats {}",
+        "equal": f"equals {{}} {WITHIN}",
+        "undecided": "is undecided against {}",
+    }
+    clauses = [
+        pattern.format(quote_few(others[answer])) for answer, pattern in patterns.items() if others[answer]
+    ]
+    where = " across all conditions" if condition is OVERALL else ""
+    verdict = f"Best by {label(tests.column)}{where}: {quote_few(best)}."
+    if not clauses:
+        return verdict
+    advice = {_advise(tests, variant, best[0], condition) for variant in others["undecided"]}
+    if len(advice) == 1:
+        clauses[-1] += f": {advice.pop()}"
+    if len(clauses) > 1:
+        clauses[-1] = f"and {clauses[-1]}"
+    subject = "It" if len(best) == 1 else f'"{best[0]}"'
+    return f"{verdict} {subject} {', '.join(clauses)}."
+
+
+def describe_best_means(tests: PairwiseTests) -> str:
+    """Return a sentence on the variants that have the best mean most often, without any test."""
+    conditions = tests.grid.conditions
+    name = label(tests.column)
+    wins = Counter(variant for condition in conditions for variant in tests.best(condition))
+    if wins:
+        most = max(wins.values())
+        where = f", under {most} of {len(conditions)} conditions" if len(conditions) > 1 else ""
+        return f"Best by {name}: {quote_few([v for v in wins if wins[v] == most])}{where}."
+    if not any(math.isfinite(sample.mean) for sample in tests.samples.values()):
+        return f"There is no best variant by {name}, since none has a result with all its seeds."
+    if tests.mode is None:
+        return f"There is no best variant by {name}, since neither more nor less is known to be better."
+    return f"There is no best variant by {name}, since it means different things for the variants."
 
 
 def describe_verdicts(asked: Iterable[tuple[PairwiseTests, str | None]]) -> list[str]:

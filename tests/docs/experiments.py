@@ -25,7 +25,7 @@ def check(namespace, folder):
         words = shlex.split(line)[1:]
         if words[0] == "verify":  # as in a new process
             del sys.modules["my_rules"]
-        ended = CliRunner().invoke(app, words + (SMALL if words[0] == "compare" else []))
+        ended = CliRunner().invoke(app, words + (SMALL if "paper.yaml" in words else []))
         assert ended.exit_code == 0, (ended.output, ended.exception)
     for name in re.findall(r"`([\w*-]+\.(?:tex|pdf|csv))`", PAGE):
         assert list((folder / "paper").glob(name)), name

@@ -33,7 +33,7 @@ def metrics(losses, accuracy=True):
 def test_one_panel_for_each_quantity_with_units():
     runs = {"a": metrics([2.0, 1.0, 0.5]), "b": metrics([2.0, 1.5, 1.2])}
     figure = curves(runs, "loss", ["round", "bits_up", "seconds", "client_updates"])
-    units = ["communication rounds", "uplink, MB", "time in rounds, min", "client updates, thousands"]
+    units = ["communication rounds", "uplink, MB", "wall time, min", "client updates, thousands"]
     assert [p.get_xlabel() for p in figure.axes] == units
     assert figure.axes[0].get_ylabel() == "test loss"
     assert figure.axes[1].get_ylabel() == ""

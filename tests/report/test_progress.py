@@ -92,7 +92,7 @@ FINISHED = [
     "client updates 20, 10 per second",
     "uplink 2 MB, 100 kB per client update",
     "downlink 4 MB, 200 kB per client update",
-    "time in rounds 2 s",
+    "wall time 2 s",
 ]
 DIVERGED = ["test loss not finite, best 0.5000 after round 1", "smaller learning rate", "/long"]
 FOLDER = Path("/tmp", "long" * 30)

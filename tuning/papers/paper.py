@@ -5,11 +5,12 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeVar
 
 from raysim import old_names
 from raysim.core.plugin import ConfigError
+from raysim.report.notebook import image
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
 from raysim.study import summary
@@ -108,7 +109,7 @@ def _join(of_studies: Sequence[Mapping[str, T]]) -> dict[str, T]:
     return {label: entry for each in of_studies for label, entry in each.items()}
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class Results:
     """Results of a paper's experiments.
 
@@ -121,12 +122,19 @@ class Results:
     """
 
     paper: Paper
-    runs: list[Runs] = field(repr=False)
+    runs: list[Runs]
     findings: list[Finding]
     stacks: int
     seconds: float
 
     published = old_names.Attribute("has_published")
+
+    def __repr__(self) -> str:
+        return f"<Results of a paper: {self.answer or _many(len(self.findings), 'published number')}>"
+
+    def _repr_html_(self) -> str:
+        figure = image(self.figure(), "The paper's experiments")
+        return f"{self.table().html()}<p><b>{self.answer}</b></p>{figure}"
 
     def figure(self) -> Figure:
         """Draw curves with their spread over seeds, or call the paper's own function."""

@@ -6,7 +6,7 @@ value_search.py     tunes several fields at each value; grid_search.py and steps
 trials.py           what counts of a run
 fits.py             critical sizes and regimes; theory.py and noise.py are second estimates
 laws.py             curves with intervals; prediction.py fits them to the settings, and tests them
-result.py           the findings; advice.py, law_texts.py, figure.py and files.py show them
+result.py           the findings; advice.py, law_texts.py, figure.py, regimes_report.py and files.py show them
 """
 
 import sys

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Iterator, Sequence
+from typing import Any, Literal
 
 import numpy as np
 import pandas as pd
@@ -29,6 +29,8 @@ _BOUND = {"high": "≥ ", "low": "≤ "}  # marks a best learning rate at the ed
 _KNEE = -0.4  # slope of log cost between linear scaling and saturation
 _FIRST_KNEE = -0.7  # slope between linear scaling and diminishing returns
 _SCATTER = 0.1  # of a measured slope, within which the fitted one counts
+
+Line = tuple[Literal["finding", "caution", "advice"], str]
 
 
 def table(regimes: RegimesResult) -> pd.DataFrame:
@@ -165,6 +167,12 @@ def goal_words(block: RegimesConfig) -> str:
     return f"{metric} at {budget_in_words(budget)}" if budget else f"final {metric}"
 
 
+def cost_words(block: RegimesConfig) -> str:
+    """Return the same as the title of an axis: "rounds to test loss 0.3"."""
+    goal = goal_words(block).replace("loss", "test loss", block.metric == "loss")
+    return goal if block.target is None else f"{block.unit} {goal}"
+
+
 def _setting_cells(regimes: RegimesResult, found: Finding, value: float, fields: dict[str, str]) -> list[str]:
     """The best settings, each with ≥ or ≤ if the search ended at it."""
     if value not in found.best:
@@ -206,38 +214,51 @@ def text(regimes: RegimesResult) -> str:
 
 
 def _lines(regimes: RegimesResult, found: Finding) -> list[str]:
-    block, values = regimes.block, sorted(found.best)
+    return [text for _, text in list_lines(regimes, found)]
+
+
+def list_lines(regimes: RegimesResult, found: Finding) -> list[Line]:
+    """Return what there is to say about a variant, each text after its role in a report."""
+    return [(role, text) for role, text in _describe_finding(regimes, found) if text]
+
+
+def _describe_finding(regimes: RegimesResult, found: Finding) -> Iterator[Line]:
+    block = regimes.block
+    values = sorted(found.best)
     if not values:
-        return [_no_result(regimes, found), *found.remarks]
-    fit = found.fit if found.fit is not None and found.fit.follows else None
-    lines, advice = [], ""
-    if fit is not None:
-        lines = [_regimes(regimes, found, fit, values), _sizes(fit, bool(regimes.in_tokens(found)))]
+        yield "advice", _no_result(regimes, found)
+        for text in found.remarks:
+            yield "caution", text
+        return
+    if found.fit is not None and found.fit.follows:
+        yield "finding", _regimes(regimes, found, found.fit, values)
+        yield "finding", _sizes(found.fit, bool(regimes.in_tokens(found)))
         costs = {value: float(regimes.cost(found, value).mean()) for value in values}
-        advice = _advice(regimes, found, _value_to_use(fit, costs))
+        advice = _advice(regimes, found, _value_to_use(found.fit, costs))
     elif block.target is not None:
-        lines, advice = [_no_regimes(regimes, found, values)], _trade(regimes, found, values)
+        yield "caution", _no_regimes(regimes, found, values)
+        advice = _trade(regimes, found, values)
     else:
         advice = _best_at_budget(regimes, found)
     if regimes.on_grid and server_optimizer(block, found.simulation):
-        lines.append("Learning rates are the server's.")
-    lines += [
+        yield "caution", "Learning rates are the server's."
+    for text in (
         *found.remarks,
         _ends(found),
         _short_rounds(found),
         _first_rounds(found),
         _unspent(regimes, found),
-    ]
-    lines += [
-        _theory(found),
-        _noise(found),
-        *(law_texts.describe_laws(block, found.laws) if found.laws else ()),
-    ]
+    ):
+        yield "caution", text
+    yield "finding", _theory(found)
+    yield "finding", _noise(found)
+    if found.laws:
+        yield "finding", "\n".join(law_texts.describe_laws(block, found.laws))
     if block.predict and found.laws and found.laws.hold:
         advice = "\n".join(law_texts.describe_prediction(block, found.laws, value) for value in block.predict)
     elif block.predict or found.laws:
-        lines.append(law_texts.why_no_prediction(block, found))
-    return list(filter(None, [*lines, advice]))
+        yield "caution", law_texts.why_no_prediction(block, found)
+    yield "advice", advice
 
 
 def _no_result(regimes: RegimesResult, found: Finding) -> str:

@@ -19,7 +19,7 @@ from raysim.report.units import axis_label, scale
 from raysim.spec.fields import value_text
 
 from . import fits
-from .advice import format_size, goal_words, table
+from .advice import cost_words, format_size, table
 from .axis import axis_words
 from .law_texts import percent
 from .result import Finding, RegimesResult
@@ -82,8 +82,7 @@ def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """The cost of the target with fit, theory and noise scale."""
     block, values = regimes.block, sorted(found.best)
     _axis(panel, _all_values(regimes), regimes.in_tokens(found))
-    goal = goal_words(block).replace("loss", "test loss", block.metric == "loss")
-    panel.set_ylabel(literal(goal if block.target is None else f"{block.unit} {goal}"))
+    panel.set_ylabel(literal(cost_words(block)))
     if not values:
         panel.text(0.5, 0.5, "target not reached", ha="center", va="center", transform=panel.transAxes)
         return

@@ -43,6 +43,7 @@ from raysim.files.file_paths import absolute, anchor_paths
 from raysim.files.folder_names import require_folder_name
 from raysim.report.headline import caution
 from raysim.report.job_events import Planned
+from raysim.report.job_report import JobReport
 from raysim.report.written_table import WrittenTable
 from raysim.runtime.jobs.hardware import ManyRuns
 from raysim.runtime.jobs.reporting import report, report_job, report_start
@@ -56,6 +57,7 @@ from raysim.spec.fields import field_at
 from raysim.spec.sweep_overrides import read_tree
 from raysim.stored import origin, owner, storage
 from raysim.stored.mirror import working_folder
+from raysim.stored.report_files import renew_report
 from raysim.study import budgets
 from raysim.study.earlier_studies import CUT, warn_of_faults
 from raysim.study.run_folders import slugs
@@ -81,6 +83,7 @@ from .regimes_config import (
     server_optimizer,
     with_every_evaluation,
 )
+from .regimes_report import build_report
 from .result import Finding, RegimesResult
 from .stages import is_wide, width_of, work_of
 from .theory import Theory, theory
@@ -138,6 +141,14 @@ class Regimes:
             with self._name_in_errors(label):
                 require(block, simulation, self._on_grid)
                 self._spaces[label] = self._spaces_of(simulation)
+
+    def __repr__(self) -> str:
+        state = "run" if self.findings else "not run yet"
+        return f"<Regimes {self.name!r} along {self.block.along}: {len(self.block.values)} values, {state}>"
+
+    def _repr_html_(self) -> str | None:
+        """Table and figure, once the search has findings."""
+        return self.report().html(self.figure()) if self.findings else None
 
     def _name_in_errors(self, label: str) -> contextlib.AbstractContextManager[None]:
         return naming_variant(label) if len(self.variants) > 1 else contextlib.nullcontext()
@@ -224,7 +235,10 @@ class Regimes:
                 return self
             place = storage.as_place(folder)
             files.require_room(place)
-            with working_folder(place, ("tried", files.PREDICTED, *owner.PROBE)) as working:
+            with (
+                renew_report(place, self.report),
+                working_folder(place, ("tried", files.PREDICTED, *owner.PROBE)) as working,
+            ):
                 self._run(RunCache(working.path, fresh, shown=place, upload=working.store))
                 warn_of_earlier_costs(working.path, self.table(), place)
                 files.write_results(working.path, self.result, self.predicted_files())
@@ -323,6 +337,10 @@ class Regimes:
     def text(self) -> str:
         """Return the regimes, the laws with their test, and at last what to use."""
         return advice.text(self._require_result())
+
+    def report(self) -> JobReport:
+        """Return the advice with the table and the charts, as the search's folder keeps them."""
+        return build_report(self._require_result())
 
     def printed(self) -> WrittenTable:
         """Return the table for rich to print."""

@@ -188,19 +188,22 @@ class Drawing:
         self.scale_axis(panel, field, "x")
         quiet(panel)
 
-    def scale_axis(self, panel: Any, field: str, axis: Literal["x", "y"]) -> None:
-        """Make the axis of a field logarithmic if its space is, or if it lists 0 beside numbers of several decades."""
+    def is_logarithmic(self, field: str) -> bool:
+        """Return whether a field's space is logarithmic, or lists 0 beside numbers of several decades."""
         if not self.numeric(field):
-            return
+            return False
         values = self.table[field].to_numpy(np.float64)
         space = self.outline.spaces[field]
         positive = values[values > 0]
         if not len(positive) or values.min() < 0 or not np.isfinite(values).all():
-            return
-        if space.log or (
-            isinstance(space, Listed) and values.min() == 0 and values.max() >= 100 * positive.min()
-        ):
-            plots.make_logarithmic_with_zero(panel, values, axis)
+            return False
+        is_wide = isinstance(space, Listed) and values.min() == 0 and values.max() >= 100 * positive.min()
+        return bool(space.log or is_wide)
+
+    def scale_axis(self, panel: Any, field: str, axis: Literal["x", "y"]) -> None:
+        """Give the axis of a field its scale."""
+        if self.is_logarithmic(field):
+            plots.make_logarithmic_with_zero(panel, self.table[field].to_numpy(np.float64), axis)
 
     def mark_best(self, panel: Any, field: str, worded: bool = True) -> None:
         """Mark the best configuration with a ring, and with ``worded`` describe it."""
@@ -239,7 +242,7 @@ def quiet(panel: Any) -> None:
     panel.spines[["top", "right"]].set_visible(False)
 
 
-_LINES = 8  # maximum values of a field that each get their own line
+MAX_LINES = 8  # maximum values of a field that each get their own line
 _FATES = ("", "diverged", "missed", "no value", "stopped")
 _CELLS = 20  # maximum values along an axis for a heat map with numbers
 
@@ -264,7 +267,7 @@ def figure(runs: list[Run], outline: SweepOutline) -> Figure:
         listed = [f for f in fields if isinstance(outline.spaces[f], Listed)]
         if not listed:
             return _draw_scatter(drawing, fields)
-        if drawing.table[listed[0]].nunique() <= _LINES:
+        if drawing.table[listed[0]].nunique() <= MAX_LINES:
             return _lines(drawing, next(f for f in fields if f not in listed), listed[0])
     return _draw_small_multiples(drawing, fields)
 

@@ -94,7 +94,9 @@ class Verdict:
         close = [trial for trial in others if found[trial].low <= 0 <= found[trial].high]
         if not close:
             return ""
-        return f"These seeds cannot tell the best from {self._name_trials(close)} (paired, 95 % interval)."
+        return (
+            f"The best is not significantly better than {self._name_trials(close)} (paired, 95 % interval)."
+        )
 
     def _personal_note(self) -> str:
         return ALSO_OWN if self._measures_own and self._metric.removeprefix("val_") in OF_SERVER else ""

@@ -11,6 +11,7 @@ from matplotlib.axes import Axes
 from matplotlib.ticker import MaxNLocator
 
 from raysim.report import plots
+from raysim.report.charts import Axis, Chart, ChartGroup, Series, plain_numbers
 from raysim.report.notebook_figure import Figure
 from raysim.report.units import axis_label, scale
 from raysim.study.grid import Grid
@@ -34,6 +35,26 @@ def best_so_far(found: Sweep) -> np.ndarray:
         for runs in group_by_trial(found.runs).values()
     ]
     return (np.fmax if definition.mode == "max" else np.fmin).accumulate(np.array(means, np.float64))
+
+
+def chart_trials(sweeps: Mapping[str, Sweep]) -> ChartGroup:
+    """Return a line for each variant, for a report."""
+    curves = {label: best_so_far(found) for label, found in sweeps.items()}
+    metric = next(iter(sweeps.values())).outline.block.metric
+    ends = [abs(curve[-1]) for curve in curves.values() if math.isfinite(curve[-1])]
+    divisor, unit = scale(metric, max(ends, default=0.0))
+    series = [
+        Series(
+            label,
+            xs=plain_numbers(range(1, len(curve) + 1)),
+            ys=plain_numbers(curve, divisor),
+            style="line" if len(curve) > 1 else "points",
+            colour=i,
+        )
+        for i, (label, curve) in enumerate(curves.items())
+    ]
+    chart = Chart("", Axis("trials"), Axis(axis_label(metric, unit)), tuple(series))
+    return ChartGroup("sweep", "best result so far against the number of trials", (chart,))
 
 
 def draw_trials(name: str, sweeps: Mapping[str, Sweep], grid: Grid) -> Figure:

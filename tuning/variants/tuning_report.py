@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 
 import pandas as pd
@@ -17,7 +17,7 @@ from raysim.spec.fields import field_at, value_text
 from raysim.study import validation
 from raysim.study.grid import Grid
 from raysim.study.protocol import join_words, span_text
-from raysim.study.verdict import quote_names
+from raysim.study.verdict import name_cells, quote_names
 
 from ..results import ranking
 from ..results.best import why_no_best
@@ -69,11 +69,37 @@ class TuningReport:
 
     def chosen_values(self) -> WrittenTable:
         """Return each variant's values and number of trials, with sentences that qualify them."""
+        table = self.values_table()
+        sentences = [
+            *table.notes,
+            EDGE_NOTE if any(map(self.sweep.edges, self.sweep.variants)) else "",
+            *self._describe_doubts(quote_names),
+            self.sweep.missing(),
+        ]
+        return replace(table, notes=tuple(filter(None, sentences)))
+
+    def cautions(self) -> list[str]:
+        """Return the sentences that qualify the chosen values, each with only a few names."""
+        grid = self.grid or Grid.without_conditions(self.variants)
+        return [*self.sweep.cautions(), *self._describe_doubts(functools.partial(name_cells, grid=grid))]
+
+    def _describe_doubts(self, name: Callable[[list[str]], str]) -> Iterator[str]:
+        """Yield each doubt once, with the variants that it applies to."""
+        if unsettled := [label for label in self.sweep.variants if not self.luck.has_settled(label)]:
+            yield f"The search had not settled for {name(unsettled)}; more trials may find better values."
+        yield from self._describe_twins()
+        labels_by_text: dict[str, list[str]] = {}
+        for label in self.sweep.variants:
+            for text in filter(None, self._reservations(label)):
+                labels_by_text.setdefault(text, []).append(label)
+        for text, labels in labels_by_text.items():
+            yield f"{name(labels)}: {text}"
+
+    def values_table(self) -> WrittenTable:
+        """Return each variant's values and number of trials."""
         sweeps = self.sweep.variants
         block = next(iter(self.sweep.variants.values())).outline.block
-        numbers = self.numbers()
-        trials = numbers["trials"].astype(str)
-        unsettled = quote_names(label for label in sweeps if not self.luck.has_settled(label))
+        trials = {label: str(len({run.trial for run in found.runs})) for label, found in sweeps.items()}
         cells = {"chosen values": self.sweep.values_text, "fixed": self._fixed_text}
         if not any(self.fixed.values()):
             del cells["fixed"]
@@ -82,14 +108,7 @@ class TuningReport:
         )
         measure = ranking.measure_in_words(block.metric, block.at)
         title = f"{self.sweep.name}: values chosen on other seeds, by {measure}"
-        sentences = [
-            self._describe_held_out(),
-            EDGE_NOTE if any(map(self.sweep.edges, sweeps)) else "",
-            unsettled and f"The search had not settled for {unsettled}; more trials may find better values.",
-            *self._describe_twins(),
-            *(f'"{label}": {text}' for label in sweeps for text in self._reservations(label) if text),
-            self.sweep.missing(),
-        ]
+        sentences = [self._describe_held_out()]
         heads = ("variant", *cells, "trials")
         return WrittenTable(title, heads, rows, numbers=False, notes=tuple(filter(None, sentences)))
 
@@ -132,7 +151,7 @@ class TuningReport:
         sentences = [
             f"Each method is tuned{' under each condition' if self.grid else ''} with {span_text(numbers['trials'])} "
             f"trials, by {ranking.measure_in_words(block.metric, block.at)}.",
-            f"The tuned fields are {join_words(short_names(paths).values())}, as far as a method has them."
+            f"The tuned fields are {join_words(short_names(paths).values())}; each method tunes those that it has."
             if paths
             else "",
             f"The search is {block.search}{stages}; each trial runs on "

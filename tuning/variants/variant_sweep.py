@@ -23,7 +23,9 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.folder_names import command, require_folder_name
 from raysim.report import judging, units
+from raysim.report.charts import ChartGroup
 from raysim.report.job_events import Planned
+from raysim.report.job_report import JobReport
 from raysim.report.paired import equal
 from raysim.report.written_table import Format, WrittenTable, write
 from raysim.runtime.jobs.progress_file import is_progress_file
@@ -35,6 +37,7 @@ from raysim.simulation import Simulation
 from raysim.spec.fields import names, value_text
 from raysim.stored import owner, storage
 from raysim.stored.digests import Digests
+from raysim.stored.report_files import renew_report
 from raysim.study.comparable import Meanings
 from raysim.study.grid import Grid
 from raysim.study.pairwise_tests import PairwiseTests
@@ -42,14 +45,14 @@ from raysim.study.panels import MOST
 from raysim.study.run_folders import inside, slugs
 from raysim.study.samples import read_samples
 from raysim.study.variants import naming_variant
-from raysim.study.verdict import describe_verdicts
+from raysim.study.verdict import describe_verdicts, name_cells, quote_few, summarise_verdict
 
 from ..definition import SweepDefinition
-from ..records import Run, group_by_trial
+from ..records import Run, group_by_trial, paths_of
 from ..results import ranking, table as tables
 from ..results.best import NoBest
 from ..running import search_of
-from ..single_sweep import ROOT, Sweep
+from ..single_sweep import NO_RUNS, ROOT, Sweep
 from ..sweep_folder import VARIANTS, Folder
 from ..sweep_outline import SweepOutline
 from ..sweep_work import OpenSweep
@@ -61,6 +64,7 @@ if TYPE_CHECKING:
 
 EDGE = "†"
 EDGE_NOTE = f"{EDGE} The value is the smallest or largest that was tried; a better one may lie beyond."
+OPTIMISM_NOTE = "A winner looks too good on the seeds that chose it; a tuned study compares on new ones."
 JOB_FILE = "variants.yaml"
 """The text of a submitted sweep, which its job writes into the folder."""
 
@@ -103,6 +107,10 @@ class VariantSweep:
             f"<VariantSweep {self.name!r}: {', '.join(self.variants)}; {len(self.runs)} of {self.total} runs>"
         )
 
+    def _repr_html_(self) -> str | None:
+        """Table and figure, once a run has ended."""
+        return self.report().html(self.figure()) if self.runs else None
+
     @classmethod
     def read(cls, folder: str | Path, overrides: list[str] | None = None) -> VariantSweep:
         """Read a sweep with its runs so far; ``overrides``, for resuming it, apply to every variant.
@@ -134,7 +142,11 @@ class VariantSweep:
         further: int = 0,
     ) -> VariantSweep:
         """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
-        with report_job("sweep", self.name, progress, tell), self.hold_open(resume, fresh) as searches:
+        with (
+            report_job("sweep", self.name, progress, tell),
+            renew_report(self.folder, self.report),
+            self.hold_open(resume, fresh) as searches,
+        ):
             report(Planned(list(searches)[-1], further, part="further"))
             report_start(self.folder)
             run_searches(searches.values())
@@ -278,7 +290,7 @@ class VariantSweep:
 
     def _begun(self) -> dict[str, Sweep]:
         if not self.runs:
-            raise ConfigError("No run of this sweep has ended yet.")
+            raise ConfigError(NO_RUNS)
         return {label: each for label, each in self.variants.items() if each.runs}
 
     def _ranked_labels(self) -> list[str]:
@@ -320,11 +332,16 @@ class VariantSweep:
         return Group(*self._written_tables(most, ()))
 
     def _written_tables(self, most: int | None, columns: Sequence[str]) -> list[WrittenTable]:
-        swept = [each for each in self._begun().values() if each.definition.spaces]
+        swept = self._swept().values()
         return [*(each.printed(most, columns) for each in swept), self.winners_table(columns)]
 
     def winners_table(self, columns: Sequence[str] = ()) -> WrittenTable:
         """Return the winners with units, the best first."""
+        table = replace(self.bare_winners_table(columns), notes=self.notes())
+        return replace(table, title=f"{table.title}. {self.missing()}") if self.missing() else table
+
+    def bare_winners_table(self, columns: Sequence[str] = (), folder: str = "") -> WrittenTable:
+        """Return the winners without any sentences; ``folder`` comes before the paths of their runs."""
         winners = self.winners(columns)
         outline = self.variants[winners.index[0]].outline
         metric = outline.block.metric
@@ -340,29 +357,98 @@ class VariantSweep:
         heads = ("variant", "best values", "trials", *map(units.label, [metric, *more]))
         best = [i for i, mean in enumerate(winners[metric]) if equal(mean, winners[metric].iloc[0])]
         title = f"{self.name}: the winner of each variant, by {ranking.measure_in_words(metric, outline.block.at)}"
-        table = WrittenTable(title, heads, tuple(rows), frozenset((i, 3) for i in best), notes=self.notes())
-        return replace(table, title=f"{title}. {self.missing()}") if self.missing() else table
+        runs = [
+            (i, 3, paths_of(self.winner_runs(label), folder + self._folders[label]))
+            for i, label in enumerate(winners.index)
+        ]
+        return WrittenTable(title, heads, tuple(rows), frozenset((i, 3) for i in best), runs=tuple(runs))
 
     def notes(self) -> tuple[str, ...]:
         """Return sentences that qualify the comparison of the winners."""
         begun = self._begun()
-        definition = next(iter(begun.values())).definition
-        block = definition.block
         sentences = [EDGE_NOTE] if any(map(self.edges, begun)) else []
-        known = [each.definition for each in begun.values() if isinstance(each.definition, SweepDefinition)]
-        bases = {each.name: each.base for each in known}
-        if fields := bases and Meanings(bases).differing_fields(block.metric, bases):
-            sentences.append(
-                f"The variants have different {'tokens' if 'data.tokenizer' in fields else 'losses'}. Rank by a "
-                "metric that they share."
-            )
-        elif len(definition.seeds) > 1:
+        if mismatch := self._describe_mismatch():
+            sentences.append(mismatch)
+        elif len(next(iter(begun.values())).definition.seeds) > 1:
             sentences += describe_verdicts([(self._test_winners(), "")])
-        if any(each.definition.spaces for each in begun.values()):
-            sentences.append(
-                "A winner looks too good on the seeds that chose it; a tuned study compares on new ones."
-            )
+        if self._swept():
+            sentences.append(OPTIMISM_NOTE)
         return tuple(filter(None, sentences))
+
+    def _swept(self) -> dict[str, Sweep]:
+        return {label: each for label, each in self._begun().items() if each.definition.spaces}
+
+    def _describe_mismatch(self) -> str:
+        """Return a sentence if the metric means different things for the variants."""
+        known = [
+            each.definition for each in self._begun().values() if isinstance(each.definition, SweepDefinition)
+        ]
+        bases = {each.name: each.base for each in known}
+        if fields := bases and Meanings(bases).differing_fields(known[0].block.metric, bases):
+            what = "tokens" if "data.tokenizer" in fields else "losses"
+            return f"The variants have different {what}. Rank by a metric that they share."
+        return ""
+
+    def report(self) -> JobReport:
+        """Return the verdict with all tables and charts, as the sweep's folder keeps them."""
+        from ..results.sweep_report import (
+            SweepReport,  # imported late, because matplotlib takes half a second
+        )
+        from .figure import chart_trials
+
+        if not self.runs:
+            return JobReport("sweep", self.name, NO_RUNS)
+        details = [
+            replace(
+                SweepReport(each.runs, each.outline).ranking_table(self._folders[label]), notes=each.notes()
+            )
+            for label, each in self._swept().items()
+        ]
+        best = self.variants[self._ranked_labels()[0]]
+        cautions = [*self.cautions(), best.outline.choice(best.runs), OPTIMISM_NOTE if details else ""]
+        table = self.bare_winners_table()
+        return JobReport(
+            kind="sweep",
+            name=self.name,
+            verdict=self._describe_mismatch() or self._describe_winner(table, best.outline),
+            table=table,
+            cautions=tuple(filter(None, cautions)),
+            details=tuple(details),
+            figures=(chart_trials(self._begun()), *self.chart_searches()),
+        )
+
+    def _describe_winner(self, table: WrittenTable, outline: SweepOutline) -> str:
+        best = [table.rows[i][0] for i, _ in sorted(table.bold)]
+        if not best:
+            return self.why_no_best()
+        has_experiments = all(isinstance(each.definition, SweepDefinition) for each in self.variants.values())
+        if has_experiments and len(outline.seeds) > 1 and best[0] in (tests := self._test_winners()).best():
+            return summarise_verdict(tests)
+        measure = ranking.measure_in_words(outline.block.metric, outline.block.at)
+        return f"Best by {measure}: {quote_few(best)}. The differences have not been tested."
+
+    def cautions(self) -> list[str]:
+        """Return a sentence each on trials that failed, trials that have not ended, and winners at an edge."""
+        sweeps = self.variants.items()
+        affected = {
+            "Some trials of {} failed, and might have been better.": [k for k, each in sweeps if each.failed],
+            "Incomplete: the search has not ended for {}.": [
+                k for k, each in sweeps if len(each.runs) < each.total
+            ],
+            f"A chosen value of {{}} is at the edge of those tried ({EDGE}); a better one may lie beyond.": list(
+                filter(self.edges, self._begun())
+            ),
+        }
+        return [text.format(name_cells(labels, self._grid)) for text, labels in affected.items() if labels]
+
+    def chart_searches(self) -> list[ChartGroup]:
+        """Return each variant's trials against its fields, for a report."""
+        from ..results.sweep_report import SweepReport
+
+        return [
+            replace(SweepReport(each.runs, each.outline).charts(), kind="search", title=label)
+            for label, each in self._swept().items()
+        ]
 
     def _test_winners(self) -> PairwiseTests:
         begun = self._begun()

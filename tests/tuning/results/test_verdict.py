@@ -44,4 +44,4 @@ def test_only_numbers_have_edges():
 
 def test_what_the_seeds_cannot_tell_from_the_best():
     [note] = swept([[1.1, 2.11, 3.1], [0.5, 4.0, 3.0], [1.0, 2.0, 3.0]]).notes()
-    assert "cannot tell the best from steps=8 (" in note
+    assert "not significantly better than steps=8 (" in note

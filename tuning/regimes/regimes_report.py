@@ -1,0 +1,152 @@
+"""Builds the report of a search of regimes, from its findings or from the files of an earlier release."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+
+from raysim.report.charts import Axis, Chart, ChartGroup, Series, Style, plain_numbers
+from raysim.report.field_labels import field_labels
+from raysim.report.job_report import JobReport
+from raysim.report.units import count_text
+from raysim.report.written_table import WrittenTable
+from raysim.stored import storage
+
+from . import advice
+from .axis import axis_words
+from .result import Finding, RegimesResult
+from .setting_laws import is_complement
+from .trials import Measure
+
+_POINTS = 50  # of a fitted curve
+_PREDICTED = "predicted, with interval"
+
+
+def build_report(regimes: RegimesResult) -> JobReport:
+    """Return the report of a search that has findings."""
+    labels_by_line: dict[advice.Line, list[str]] = {}
+    for label, found in regimes.findings.items():
+        for line in advice.list_lines(regimes, found):
+            labels_by_line.setdefault(line, []).append(label)
+    texts: dict[str, list[str]] = {"finding": [], "caution": [], "advice": []}
+    for (role, text), labels in labels_by_line.items():
+        is_shared = len(labels) == len(regimes.findings)
+        texts[role].append(text if is_shared else f"{', '.join(labels)}: {text}")
+    # A caution keeps only the last line of a traceback.
+    tracebacks = [text for text in texts["caution"] if "\n" in text]
+    return JobReport(
+        kind="regimes",
+        name=regimes.name,
+        verdict="\n".join(texts["advice"]),
+        table=advice.table_with_units(regimes),
+        cautions=tuple(re.sub(r"(?s)\n(.*\n)?", " ", text) for text in texts["caution"]),
+        notes=(*texts["finding"], *tracebacks),
+        figures=tuple(
+            ChartGroup("regimes", label, (_chart_costs(regimes, found), *_chart_settings(regimes, found)))
+            for label, found in regimes.findings.items()
+            if found.best
+        ),
+    )
+
+
+def _with_bars(label: str, sizes: Sequence[float], rows: Sequence[Sequence[float]], style: Style) -> Series:
+    """Return points with bars. Each row begins with the point, and its bar spans the whole row."""
+    return Series(
+        label,
+        xs=plain_numbers(sizes),
+        ys=plain_numbers(row[0] for row in rows),
+        low=plain_numbers(map(min, rows)),
+        high=plain_numbers(map(max, rows)),
+        style=style,
+        colour=int(style == "chosen"),
+    )
+
+
+def _chart_costs(regimes: RegimesResult, found: Finding) -> Chart:
+    block = regimes.block
+    sizes = sorted(found.best)
+    costs = [regimes.cost(found, size) for size in sizes]
+    series = [_with_bars("measured", sizes, [(each.mean(), *each) for each in costs], "points")]
+    if found.fit is not None and found.fit.follows:
+        grid = np.geomspace(block.values[0], block.values[-1], _POINTS)
+        series.append(Series("fit", plain_numbers(grid), plain_numbers(found.fit.curve(grid))))
+    if block.predict and found.laws and found.laws.hold:
+        larger = sorted(block.predict)
+        rows = [list(map(Measure(block).as_shown, found.laws.expected_score(size))) for size in larger]
+        series.append(_with_bars(_PREDICTED, larger, rows, "chosen"))
+    y = Axis(advice.cost_words(block), is_log=block.target is not None)
+    return Chart("", Axis(axis_words(block.axis), is_log=True), y, tuple(series))
+
+
+def _chart_settings(regimes: RegimesResult, found: Finding) -> Iterator[Chart]:
+    """Yield the best values of each numeric field, with their law and its predictions."""
+    block = regimes.block
+    sizes = sorted(found.best)
+    larger = sorted(block.predict)
+    laws = found.laws
+    for path, words in field_labels(found.spaces).items():
+        best = [found.settings(size)[path] for size in sizes]
+        if not all(isinstance(value, (int, float)) for value in best):
+            continue
+        is_near_one = is_complement(found.spaces[path])
+        series = [Series("measured", plain_numbers(sizes), plain_numbers(best), style="points")]
+        if laws and laws.hold and (law := (setting := laws.settings[path]).law):
+            grid = np.geomspace(min(sizes + larger), max(sizes + larger), _POINTS)
+            curve = np.array([setting.factor(size) * law.at(size) for size in grid])
+            series.append(
+                Series("fit", plain_numbers(grid), plain_numbers(1 - curve if is_near_one else curve))
+            )
+            rows = [
+                (laws.point(size)[path], *(() if laws.keeps else setting.interval(size))) for size in larger
+            ]
+            if rows:
+                series.append(_with_bars(_PREDICTED, larger, rows, "chosen"))
+        y = Axis(f"best {words}", is_log=bool(min(best) > 0) and not is_near_one)
+        yield Chart("", Axis(axis_words(block.axis), is_log=True), y, tuple(series))
+
+
+def report_stored_files(place: Path | str) -> JobReport:
+    """Return what a folder without a current report shows. Fitting its runs again would need the experiment."""
+    with contextlib.suppress(ValueError, LookupError, TypeError):
+        facts = json.loads(storage.text(place, "regimes.json") or "")
+        numbers = pd.read_csv(io.StringIO(storage.text(place, "regimes.csv") or ""))
+        columns, *rows = (tuple(map(str, row)) for row in facts["table"])
+        paragraphs = [text.splitlines() for text in str(facts["text"]).split("\n\n")]
+        verdicts = [lines[-1] if len(paragraphs) == 1 else f"{lines[0]} {lines[-1]}" for lines in paragraphs]
+        return JobReport(
+            kind="regimes",
+            name=str(facts["name"]),
+            verdict="\n".join(verdicts),
+            table=WrittenTable(str(facts["title"]), columns, tuple(rows)),
+            cautions=(
+                "This is the result of the last search that ended in this folder, without any later runs. For a "
+                "current report with fitted curves, run `raysim regimes` to its end again.",
+            ),
+            notes=tuple("\n".join(lines[:-1]) for lines in paragraphs),
+            figures=(_chart_table(str(facts["name"]), numbers),),
+        )
+    count = sum(name.endswith(".parquet") for name in storage.folder(place).names("tried"))
+    verdict = (
+        f"The search has stored {count_text(count, 'run')}, but no result. Regimes are fitted when it ends."
+    )
+    return JobReport("regimes", Path(place).absolute().name, verdict)
+
+
+def _chart_table(name: str, numbers: pd.DataFrame) -> ChartGroup:
+    along = str(numbers.columns[1])
+    charts = []
+    for column, title in (("iterations", "iterations"), ("rounds", "rounds"), ("lr", "best learning rate")):
+        series = [
+            Series(str(label), plain_numbers(part[along]), plain_numbers(part[column]), colour=i)
+            for i, (label, part) in enumerate(numbers.groupby("variant", sort=False))
+        ]
+        if numbers[column].notna().any():
+            charts.append(Chart("", Axis(along, is_log=True), Axis(title, is_log=True), tuple(series)))
+    return ChartGroup("regimes", name, tuple(charts))
