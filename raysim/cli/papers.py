@@ -27,7 +27,7 @@ def papers(
     data: Annotated[
         Path | None,
         typer.Option(
-            help="Folder with MNIST and CIFAR-10, or for their download. Without it, small data sets stand in."
+            help="Folder with MNIST and CIFAR-10, or for their download. Without it, small data sets are used."
         ),
     ] = None,
     full: Annotated[bool, typer.Option("--full", help="The same as --scale paper.", hidden=True)] = False,
@@ -54,7 +54,7 @@ def papers(
         Literal["short", "usual", "paper"] | None,
         typer.Option(
             help="short: a trial of seconds, too short for verdicts. usual (the default): minutes each, and with "
-            "--data up to an hour. paper: full scale, for GPUs; with --data, on the real data sets."
+            "--data up to three hours. paper: full scale, for GPUs; with --data, on the real data sets."
         ),
     ] = None,
     check: Annotated[
