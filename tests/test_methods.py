@@ -52,5 +52,9 @@ def test_each_link_is_cited_by_a_component_of_its_row():
         uncited += [method for method, address in links if address not in cited]
         if not links:
             unlinked.append(methods)
-    assert uncited == ["FedBN", "FedPer", "LG-FedAvg"]  # uses of the field `keep`, with no component of their own
+    assert uncited == [
+        "FedBN",
+        "FedPer",
+        "LG-FedAvg",
+    ]  # uses of the field `keep`, with no component of their own
     assert unlinked == ["Training alone"]

@@ -1,17 +1,22 @@
-"""The page's rule is FedAvg, and its blocks are as the page and its picture say."""
+"""The blocks of the page's experiment are as the page and its picture say."""
 
 import torch
 
+from raysim.parts import Rule
+
 
 def check(namespace, folder):
-    torch.testing.assert_close(namespace["mine"].x_P, namespace["result"].x_P)
-    shapes, update = [], namespace["local_update"]
+    shapes = []
 
-    def watched(cohort, x_P):
-        rows_CP = update(cohort, x_P)
+    def watched_update(cohort, x_P):
+        rows_CP = cohort.update(x_P)
         shapes.append((len(cohort), *rows_CP.shape))
         return rows_CP
 
-    namespace["local_update"] = watched
-    namespace["sim"].replaced(rule=namespace["FedAvg"](), rounds=1).run(None)
-    assert shapes == 4 * [(25, 25, 4810)]
+    class FedAvg(Rule):
+        def round(self, clients, server):
+            return server.at(server.x_P + clients.mean(watched_update, server.x_P))
+
+    sim = namespace["sim"]
+    torch.testing.assert_close(sim.replaced(rule=FedAvg()).run(None).x_P, namespace["result"].x_P)
+    assert shapes == sim.rounds * 4 * [(25, 25, 4810)]
