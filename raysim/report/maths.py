@@ -48,13 +48,30 @@ _IN_TEXT = str.maketrans(
     {sign: f"${command}$" for sign, command in _SYMBOLS.items()}
     | {sign: f"\\{sign}" for sign in "&%$#_{}"}
     | {"\\": r"\textbackslash{}", "~": r"\textasciitilde{}", "^": r"\textasciicircum{}", "–": "--"}
+    | {"|": r"\textbar{}", "`": r"\`{}", '"': r"\texttt{\char34}"}  # the default font has other signs there
+    | {"“": "``", "”": "''"}
 )
+_WITHIN_LIGATURE = re.compile(r"(?<=[-–])(?=[-–])|(?<=['”])(?=['”])|(?<=[!?])(?=“)|(?<=,)(?=,)")
+_QUOTED = re.compile(r'(?<!\w)"(\S(?:[^"]*[^\s"])?)"(?!\w)')
+_MARKUP = re.compile(r"[\\|*`<\[~]|&(?=#?\w+;)|(?<![^\W_])_|_(?![^\W_])")
+_ESCAPES = dict(zip("\a\b\x1b\f\n\r\t\v\u2028\u2029", "abefnrtvLP", strict=True))
+"""The characters that YAML's double quotes and Python's strings make of a backslash and a letter."""
+_ESCAPED_COMMAND = re.compile(f"([{''.join(_ESCAPES)}])([a-z]+)")
 _IN_MARKDOWN = {r"\|": r"\Vert ", "|": r"\vert ", "<": r"\lt ", "[": r"\lbrack ", "*": r"\ast "}
 
 
 def one_line(text: str) -> str:
-    """Return a text with spaces in the place of line breaks and other control characters."""
+    r"""Return a text with spaces in the place of line breaks and other control characters.
+
+    A formula gets back the commands that were read as escapes: in "$\beta$", ``\b`` has become a backspace.
+    """
+    text = re.sub(r"\$[^$]+\$", lambda formula: _ESCAPED_COMMAND.sub(_restore_command, formula[0]), text)
     return re.sub(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+", " ", text)
+
+
+def _restore_command(found: re.Match[str]) -> str:
+    command = _ESCAPES[found[1]] + found[2]
+    return f"\\{command}" if command in COMMANDS or command == "ne" else found[0]
 
 
 def convert_label(label: str, of_text: Callable[[str], str], of_formula: Callable[[str], str] = str) -> str:
@@ -90,11 +107,15 @@ def _checked_formula(written: str) -> str:
 
 def to_latex(label: str, of_escaped: Callable[[str], str] = str) -> str:
     """Return a label for pdfLaTeX; ``of_escaped`` may change the text outside its formulas further."""
-    latex = convert_label(label, lambda text: of_escaped(text.translate(_IN_TEXT)))
+
+    def escape(text: str) -> str:
+        return of_escaped("{}".join(piece.translate(_IN_TEXT) for piece in _WITHIN_LIGATURE.split(text)))
+
+    latex = convert_label(_QUOTED.sub(r"“\1”", label), escape)
     return f"{{}}{latex}" if latex.lstrip().startswith(("[", "*")) else latex  # no argument of the row's end
 
 
 def to_markdown(label: str) -> str:
     """Return a label for Markdown, also within a table."""
     of_formula = lambda text: re.sub(r"\\\||[|<\[*]", lambda sign: _IN_MARKDOWN[sign[0]], text).strip()
-    return convert_label(label, lambda text: re.sub(r"([\\|*`<\[])", r"\\\1", text), of_formula)
+    return convert_label(label, lambda text: _MARKUP.sub(r"\\\g<0>", text), of_formula)

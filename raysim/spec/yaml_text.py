@@ -276,6 +276,8 @@ def _hint(problem: str, near: list[str]) -> str:
         return " Indent with spaces: YAML allows no tabs."
     if any("\xa0" in line for line in near):
         return " There is a non-breaking space, perhaps copied from a web page. Replace it."
+    if "escape" in problem or "hexdecimal" in problem:  # libyaml's spelling
+        return " Put text with backslashes, such as a formula or a Windows path, in single quotes."
     quoted = "cannot start any token" in problem or "undefined alias" in problem
     return " A word that begins with such a character needs quotes." if quoted else ""
 

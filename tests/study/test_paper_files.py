@@ -1,16 +1,22 @@
 """A paper's files, judged by pdfLaTeX and pandas."""
 
+import html
 import io
+import itertools
+import re
 import shutil
+import string
 import subprocess
 
 import pandas as pd
 import pytest
+from markdown_it import MarkdownIt
 
 import raysim as rs
 from raysim.report import maths, plots
 from raysim.report.notebook_figure import Figure
 from raysim.report.written_table import WrittenTable
+from raysim.spec.yaml_text import read_yaml
 from tests.study.small import EXPERIMENT
 
 needs_latex = pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdfLaTeX")
@@ -148,3 +154,39 @@ def test_figures_and_markdown_take_the_same_labels():
     figure.savefig(io.BytesIO(), format="svg")
     assert list(map(plots.typeset, FORMULAS)) == FORMULAS
     assert maths.to_markdown(r"a|b $|\beta|<1$") == r"a\|b $\vert \beta\vert \lt 1$"
+
+
+SIGNS = ["".join(pair) for pair in itertools.product(string.punctuation, repeat=2)]
+
+
+@needs_latex
+def test_the_pdf_has_the_glyphs_that_were_written(tmp_path):
+    """A PDF lists the names of its glyphs. Pairs of signs would add ligatures, such as a dash for two hyphens."""
+    from fontTools.agl import toUnicode
+
+    head = r"\pdfobjcompresslevel=0\documentclass{article}\pagestyle{empty}\begin{document}"
+    body = "\n\n".join(maths.to_latex(label) for label in SIGNS if "$" not in label)  # $ may be a bitmap
+    (tmp_path / "main.tex").write_text(f"{head}\n{body}\n\\end{{document}}")
+    compile_latex(tmp_path, "main")
+    names = "".join(re.findall(r"/CharSet \((.*?)\)", (tmp_path / "main.pdf").read_text("latin-1")))
+    glyphs = "".join(map(toUnicode, names.split("/"))).translate(str.maketrans("\u2019\u02c6\u02dc", "'^~"))
+    assert set(glyphs) == set(string.punctuation) - set("$_")  # the underscore is drawn as a line
+    assert maths.to_latex('"$x$" beats "b"') == "``$x$'' beats ``b''"
+
+
+def test_markdown_shows_every_sign_as_it_was_written():
+    reader = MarkdownIt().enable("strikethrough")
+    for label in ["&amp;", "&#35;", "a_b", *(f"{pair}a{pair[::-1]}" for pair in SIGNS if "$" not in pair)]:
+        assert html.unescape(reader.renderInline(maths.to_markdown(label))) == label
+
+
+def test_a_formula_in_double_quotes_is_restored_or_refused():
+    for command in filter(str.isalpha, maths.COMMANDS):
+        formula = rf"ours, $\{command} x$"
+        if command[0] in "abefnrtvLP":
+            assert maths.one_line(read_yaml(f'"{formula}"')) == formula
+        else:
+            with pytest.raises(rs.ConfigError, match="in single quotes"):
+                read_yaml(f'"{formula}"')
+    assert maths.to_latex("$\beta$") == plots.typeset("$\beta$") == r"$\beta$"
+    assert maths.one_line("$5\nor $6, a\tau") == "$5 or $6, a au"
