@@ -36,7 +36,8 @@ def edges_in_file(path: str) -> Edges:
     Raises:
         ConfigError: the file is missing or too large, or a line is no edge.
     """
-    lines = [_NO_EDGE.sub("", line).strip() for line in _text(path).splitlines()]
+    written = _text(path).splitlines()
+    lines = [_NO_EDGE.sub("", line).strip() for line in written]
     filled = [_ATTRIBUTES.sub("", line) for line in lines if line]
     lower = filled[len(filled) // 2 :]  # it is free of titles
     separator = _separator(lower)
@@ -46,6 +47,8 @@ def edges_in_file(path: str) -> Edges:
     if edges := _of_matrix([cells for _, cells in records], path):
         return edges_of(edges)
     named = _named_columns(records)
+    if not named and records and records[0][0] == 1:
+        named = _below_pandas_header(written[0], separator, records[1:], path)
     records = named or _without_counts(_without_titles(records), path)
     rows = [cells for _, cells in records]
     if not named and (has_colons or _is_adjacency_list(rows)):
@@ -82,6 +85,45 @@ def _named_columns(records: list[Record]) -> list[Record]:
             weight = header.index("weight") if "weight" in header else max(ends) + 1
             return [(number, [row[i] for i in (*ends, weight) if i < len(row)]) for number, row in below]
     return []
+
+
+def _below_pandas_header(line: str, separator: str, below: list[Record], path: str) -> list[Record]:
+    """Return the edges if the first line is a header above an index, or pandas' column numbers; else none.
+
+    The line 0,1 may also be an edge. It is read as one, with a warning if both readings give a usable graph.
+    """
+    header = [cell.strip('"') for cell in line.split(separator)]
+    rows = [cells for _, cells in below]
+    if len(header) < 2 or not rows or not all(2 <= len(row) <= len(header) for row in rows):
+        return []
+    if not header[0] and all(header[1:]):
+        has_index = max(map(len, rows)) == len(header) > 2 and all(row[0].isdecimal() for row in rows)
+        return [(number, cells[1:]) for number, cells in below if has_index]
+    if header != list(map(str, range(len(header)))):
+        return []
+    if len(header) > 2 and _is_adjacency_list([header, *rows]):
+        return []
+    links = {frozenset(row[:2]) for row in rows}
+    if all(link.isdisjoint(header[:2]) for link in links):
+        return below
+    if frozenset(header[:2]) not in links and _are_connected("0", "1", rows):
+        warnings.warn(
+            f"Graph.edges: {path}, line 1, is read as an edge between the nodes 0 and 1, but pandas writes the same "
+            "line as a header. If it is a header, delete it. If it is an edge, put the line "
+            f"{separator.join(('source', 'target', *header[2:]))} above it.",
+            DataWarning,
+            stacklevel=5,
+        )
+    return []
+
+
+def _are_connected(first: str, second: str, rows: Rows) -> bool:
+    from scipy.cluster.hierarchy import DisjointSet  # imported late, because it is slow
+
+    parts = DisjointSet([first, second, *(node for row in rows for node in row[:2])])
+    for row in rows:
+        parts.merge(*row[:2])
+    return parts.connected(first, second)
 
 
 def _without_titles(records: list[Record]) -> list[Record]:

@@ -40,7 +40,8 @@ class Graph(Topology):
     Args:
         edges: a list of at most 100,000 pairs of nodes, which are integers or names; or a text file with a pair on each
             line, an adjacency list or an adjacency matrix. Separators, titles, a header, a line of counts and comments
-            after # or % are recognised. In Python also a networkx graph, an array or a DataFrame.
+            after # or % are recognised. In Python also a networkx graph, an array or a DataFrame. A first line 0,1 is
+            an edge, with a warning if it could also be the header that pandas writes.
     """
 
     example_fields = ({"edges": [[0, 1], [1, 2], [2, 3], [3, 0], [0, 2]]},)
@@ -74,9 +75,11 @@ class Graph(Topology):
     def fit(self, clients: int) -> None:
         """Require one node per client."""
         if len(self._nodes) != clients:
+            may_be_header = self.edges[0] == (0, 1) and len(self._nodes) == clients + 1
+            hint = " If the first edge, 0,1, is a header from pandas, delete it." if may_be_header else ""
             raise ConfigError(
                 f"Graph.edges has {len(self._nodes):,} nodes, {shown(self._nodes)}, but {clients:,} clients train. "
-                "Give one node for each of them."
+                f"Give one node for each of them.{hint}"
             )
 
     def mixing(self, clients: int, round: int) -> csr_array:

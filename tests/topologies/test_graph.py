@@ -1,6 +1,7 @@
 """A user's graph gives Metropolis weights, in whichever form it comes, and its names find their clients."""
 
 import pickle
+import warnings
 
 import networkx as nx
 import numpy as np
@@ -76,6 +77,10 @@ FILES = {
     "titles": lambda file: file.write_text(lines("{};{}", "sep=;\nOur network, 2025;\n\nnode a;node b\n")),
     "bars": lambda file: file.write_text(lines("{} | {}", "Links of the sites\n")),
     "index": lambda file: nx.to_pandas_edgelist(KITE).to_csv(file),
+    "index and other names": lambda file: pd.DataFrame(PAIRS, columns=["u", "v"]).to_csv(file),
+    "R": lambda file: pd.DataFrame(PAIRS, range(1, 7), ["V1", "V2"]).to_csv(file, quoting=1),
+    "pandas with names": lambda file: file.write_text(lines("n{},n{}", "0,1\n")),
+    "pandas with floats": lambda file: pd.DataFrame(PAIRS, dtype=float).to_csv(file, index=False),
     "nodes first": lambda file: file.write_text(lines("{} {}", "5\n")),
     "both counts": lambda file: file.write_text(lines("{} {}", "5 6\n")),
     "counts in two lines": lambda file: file.write_text(lines("{},{}", "5\n6\n")),
@@ -202,3 +207,32 @@ def test_numbers_written_as_floats_keep_their_order(form, tmp_path):
     graph = nx.barabasi_albert_graph(15, 2, seed=0)
     np.savetxt(tmp_path / "edges", list(graph.edges), form)
     require_weights(Graph(tmp_path / "edges"), graph)
+
+
+@pytest.mark.parametrize("separator", ",;\t ")
+@pytest.mark.parametrize("index", [False, True])
+@pytest.mark.parametrize("weight", [(), (0.5,)], ids=["plain", "weighted"])
+def test_the_header_of_pandas_never_adds_an_edge_silently(separator, index, weight, tmp_path):
+    file = tmp_path / "edges"
+    for graph in filter(nx.is_connected, nx.graph_atlas_g()[4:53]):  # all of three to five nodes
+        pd.DataFrame([(*edge, *weight) for edge in graph.edges]).to_csv(file, sep=separator, index=index)
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            topology = Graph(file)
+        is_ambiguous = not index and not graph.has_edge(0, 1)
+        assert any("line 1" in str(each.message) for each in caught) == is_ambiguous, file.read_text()
+        if not is_ambiguous:
+            require_weights(topology, graph)
+
+
+def test_a_first_edge_from_0_to_1_stays(tmp_path):
+    file = tmp_path / "edges"
+    file.write_text("0,1\n1,2\n2,3\n")
+    require_weights(Graph(file), nx.path_graph(4))
+    with pytest.raises(rs.ConfigError, match="header from pandas"):
+        Graph(file).fit(3)
+    file.write_text("0,1\n1,2\n2,3\n3,0\n")
+    with pytest.warns(UserWarning, match="put the line source,target above it"):
+        require_weights(Graph(file), nx.cycle_graph(4))
+    file.write_text(f"source,target\n{file.read_text()}")
+    require_weights(Graph(file), nx.cycle_graph(4))
