@@ -44,7 +44,7 @@ _WHY = {
     "categories": "names, although they look like numbers",
     "target": "classes, or numbers for amounts",
     "standardize_y": "trains in standard deviations; predictions keep the column's unit",
-    "missing": "median fills missing numbers; drop leaves out the rows",
+    "missing": "median fills missing inputs; drop leaves out every row with a gap",
     "missing_words": "cells that mean a missing value",
     "min_rows": "clients with fewer rows are left out",
 }
@@ -270,7 +270,9 @@ def _plan(train: Path, test: Path | None, request: Request, unlabelled: set[str]
     plan = _Plan(y, why, roles.has_classes(y), owner, split, features, left_out, fields, read)
     for column in [c for c in features if roles.restates(c, y, classes=plan.classes)]:
         plan.leave_out(column, f"it is {y.name} in another form")
-    _keep_rows(plan)
+    kept_n = ~_lost_rows(plan)
+    for column in [c for c in features if c.missing_n[kept_n].all()]:
+        plan.leave_out(column, "it has values only in rows without a target or client")
     if read:
         plan.fields |= texts.fields(read, request)
     return plan
@@ -308,27 +310,19 @@ def _find_column(columns: Sequence[SurveyedColumn], option: str, name: str | Non
 
 
 def _lost_rows(plan: _Plan) -> np.ndarray:
-    """Return the rows without target or client, [n] bool. A test file needs no client."""
-    needed = [c for c in (plan.y, plan.owner) if c and (c is plan.y or c.name != FILE)]
-    return np.any([c.missing_n for c in needed], axis=0)
+    """Return the rows without target, client or text, [n] bool. A test file needs no client."""
+    gaps = [c.missing_n for c in (plan.y, plan.owner) if c and (c is plan.y or c.name != FILE)]
+    if plan.texts:
+        gaps.append(np.all([c.missing_n for c in plan.texts], axis=0))
+    return np.any(gaps, axis=0)
 
 
-def _keep_rows(plan: _Plan) -> None:
-    """Leave out the emptiest inputs if they would cost more than a fifth of the rows.
-
-    ``Table.missing`` holds for all columns: if rows without target or client are dropped, so are all with a gap.
-    """
+def _choose_missing(plan: _Plan) -> str | None:
+    """Return the value of ``Table.missing`` that keeps the most rows; None if no value is missing."""
     lost_n = _lost_rows(plan)
-    if not lost_n.any():
-        return
-    gone_n = lost_n
-    for column in sorted(plan.features, key=lambda c: int(c.missing_n.sum())):
-        if (~(gone_n | column.missing_n)).sum() >= 0.8 * (~lost_n).sum():
-            gone_n = gone_n | column.missing_n
-        else:
-            plan.leave_out(
-                column, "often empty, and rows with gaps are dropped as some lack target or client"
-            )
+    if any(column.missing_n[~lost_n].any() for column in plan.features):
+        return "median"
+    return "drop" if lost_n.any() else None
 
 
 def _split_or_share(plan: _Plan, train: Path) -> tuple[dict[str, Any], Dataset]:
@@ -349,8 +343,6 @@ def _split_or_share(plan: _Plan, train: Path) -> tuple[dict[str, Any], Dataset]:
 def _load_table(plan: _Plan, train: Path, test: str | None) -> tuple[dict[str, Any], Dataset]:
     """Return the fields of ``Table`` and the data that they give."""
     y, owner, features = plan.y, plan.owner, plan.features
-    lost = bool(_lost_rows(plan).any())
-    lost |= bool(plan.texts) and bool(np.all([c.missing_n for c in plan.texts], axis=0).any())
     either = isinstance(y.values, Numbers) and (y.whole or plan.classes)
     fields = {
         "path": str(train),
@@ -361,7 +353,7 @@ def _load_table(plan: _Plan, train: Path, test: str | None) -> tuple[dict[str, A
         "categories": [c.name for c in (*features, y) if c.coded],
         "target": ("classes" if plan.classes else "numbers") if either else None,
         "standardize_y": not plan.classes,
-        "missing": "drop" if lost else "median" if any(c.missing_n.any() for c in features) else None,
+        "missing": _choose_missing(plan),
         "min_rows": FEW if owner and owner.rows_K.min() < FEW <= owner.rows_K.max() else None,
     }
     fields = {name: value for name, value in fields.items() if value} | plan.fields
@@ -400,7 +392,11 @@ def _draft(
     else:
         where = "drawn at random"
     causes = [
-        *(["a missing value"] if fields.get("missing") == "drop" else []),
+        *(
+            ["a missing value that cannot be filled"]
+            if "with missing values" in notes["usage"]["rows"]["left out"]
+            else []
+        ),
         *([f"a client with fewer than {FEW} rows"] if "min_rows" in fields else []),
     ]
     dropped = read - training - tested

@@ -194,9 +194,8 @@ TABLES = {
     ),
     "gaps in target and inputs": Case(
         frame(c=with_cells(real(), None, range(0, N, 2)), ill=with_cells(YES, None)),
-        {"missing": "drop"},
+        {"missing": "median"},
         ("1 of 200 rows",),
-        ("c",),
     ),
     "ages": Case(frame(age=(50 + 10 * A).astype(int)), {"y": "age", "target": "numbers"}),
     "counts": Case(frame(claims=rng.poisson(9, N)), {"y": "claims", "target": "numbers"}),

@@ -143,7 +143,10 @@ def dataset(
             "standardize": standardize,
         },
     )
-    return record_usage(made, rows.sources[0].name, "rows", len(y_train) + len(y_test), *split.left_out)
+    lost_n = np.ones(len(rows), bool)
+    lost_n[split.train_m] = False
+    lost_n[split.test_m] = False
+    return record_usage(made, rows.sources_of(lost_n), "rows", len(y_train) + len(y_test), *split.left_out)
 
 
 def _format(rows: Rows) -> dict[str, str]:
@@ -280,7 +283,7 @@ def _labels(rows: Rows, column: WordColumn, split: Split) -> tuple[np.ndarray, n
         )
     if len(known) == 1:
         raise DataError(
-            f"{rows.sources[0].name}, column {column.name!r}: all training rows have the label "
+            f"{rows.name}, column {column.name!r}: all training rows have the label "
             f"{column.words[known[0]]!r}, so there is nothing to learn. Choose another column as Table.y."
         )
     classes = [column.words[k] for k in known]

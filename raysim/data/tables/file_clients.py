@@ -33,14 +33,14 @@ def clients_by_file(rows: Rows, training: int) -> WordColumn:
         training: number of training files. A test file belongs to the client of its name, or to none.
     """
     files = [source.name for source in rows.sources]
-    names = _names(files[:training])
+    names = client_names(files[:training])
     words = sorted(set(names), key=lambda name: (int(name) if name.isdecimal() else 0, name))
     code = {word: i for i, word in enumerate(words)}
-    code_F = [code.get(name, -1) for name in (*names, *_names(files[training:]))]
+    code_F = [code.get(name, -1) for name in (*names, *client_names(files[training:]))]
     return WordColumn(FILE, np.repeat(code_F, np.diff(rows.start)).astype(np.int64), words)
 
 
-def _names(files: Sequence[str]) -> list[str]:
+def client_names(files: Sequence[str]) -> list[str]:
     """Return what tells files apart: "north" for north.csv, north_train.csv and north/train.csv."""
     paths = [(*PurePath(file).parent.parts, _stem(PurePath(file))) for file in files]
     for end, rest in ((0, slice(1, None)), (-1, slice(-1))):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import warnings
-from collections.abc import Iterable
 from dataclasses import dataclass
 
 import numpy as np
@@ -68,10 +67,10 @@ def split(
     """
     rows, y, clients, tested_n = columns.rows, columns.y, columns.clients, columns.tested_n
     needed = [*columns.features, y, *([clients] if clients else [])]
-    if missing != "drop":  # first, because a row of totals often lacks values too
+    if missing == "refuse":  # first, because a row of totals often lacks values too
         _refuse_totals(rows, needed, np.ones(len(rows), bool))
     used_n, counts = _complete(columns, missing)
-    if missing == "drop":
+    if missing != "refuse":
         _refuse_totals(rows, needed, used_n)
     complete = int(used_n.sum())
     share = test if isinstance(test, float) else None
@@ -85,10 +84,10 @@ def split(
     if not (len(train_m) and len(test_m)):
         what = "test" if len(train_m) else "training"
         raise DataError(
-            f"{rows.sources[0].name} leaves no {what} rows, out of {np.count_nonzero(used_n):,}. Change Table.test."
+            f"{rows.name} leaves no {what} rows, out of {np.count_nonzero(used_n):,}. Change Table.test."
         )
     left_out = (
-        LeftOut("with missing values", len(rows) - complete, _to_keep(columns, counts)),
+        LeftOut("with missing values", len(rows) - complete, _to_keep(columns, counts, missing)),
         LeftOut("of clients with too few", complete - int(used_n.sum()), "Lower Table.min_rows."),
     )
     if clients is None:
@@ -108,18 +107,18 @@ def _draw_test_rows(columns: Columns, used_n: np.ndarray, share: float, seed: in
     if isinstance(y, Numbers):
         return draw_test_examples(used_n, client_n, y.value_n, share, seed)
     test_n = draw_test_examples(used_n, client_n, y.code_n, share, seed)
-    source = f"{columns.rows.sources[0].name}, column {y.name!r}"
+    source = f"{columns.rows.name}, column {y.name!r}"
     return keep_every_label(test_n, used_n & ~test_n, y.code_n, source)
 
 
-def _to_keep(columns: Columns, counts: dict[str, int]) -> str:
+def _to_keep(columns: Columns, counts: dict[str, int], missing: Missing) -> str:
     """Return how to keep the rows with missing values."""
     features = {column.name for column in columns.features}
-    worst = max(counts, key=lambda name: counts[name], default="")
+    causes = [name for name in counts if missing == "drop" or name not in features]
+    worst = max(causes, key=lambda name: counts[name], default="")
     if worst not in features:
         return f"Fill in {worst!r}, which lacks the most."
-    fill = ", or set Table.missing='mean'" if features.issuperset(counts) else ""
-    return f"{worst!r} lacks the most: name the other columns in Table.features{fill}."
+    return f"{worst!r} lacks the most: name the other columns in Table.features, or set Table.missing='mean'."
 
 
 def _complete(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str, int]]:
@@ -133,16 +132,16 @@ def _complete(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str,
         if not missing_n.any():
             continue
         counts[name] = int(missing_n.sum())
-        if missing == "drop":
+        is_fillable = i >= len(needed)
+        if missing == "refuse":
+            raise _missing_error(rows, name, missing_n, fillable=is_fillable)
+        if missing == "drop" or not is_fillable:
             used_n &= ~missing_n
-        elif missing == "refuse" or i < len(needed):
-            raise _missing_error(rows, name, missing_n, fillable=i >= len(needed))
-    if missing == "drop":
-        _warn_of_names(rows, counts)
+            _warn_of_names(rows, name)
     if not used_n.any():
         raise DataError(
-            f"Table.missing='drop' leaves no row of {rows.sources[0].name}: each lacks a value. Name fewer columns in "
-            f"Table.features; {max(counts, key=lambda name: counts[name])!r} lacks the most."
+            f"Table.missing={missing!r} leaves no row of {rows.sources_of(~used_n)}: each lacks a value. "
+            f"Name fewer columns in Table.features; {max(counts, key=lambda name: counts[name])!r} lacks the most."
         )
     return used_n, counts
 
@@ -152,7 +151,9 @@ def _missing_error(rows: Rows, name: str, missing_n: np.ndarray, *, fillable: bo
     others = f", and {more:,} more of this column" if more else ""
     advice = "Set Table.missing='drop' to leave such rows out"
     advice += (
-        ", or 'mean' or 'median' to fill numbers and make missing words a category." if fillable else "."
+        ", or 'mean' or 'median' to fill numbers and make missing words a category."
+        if fillable
+        else ", or 'median' to keep those that only lack an input."
     )
     words = rows.null_words(name)
     if words:
@@ -160,17 +161,15 @@ def _missing_error(rows: Rows, name: str, missing_n: np.ndarray, *, fillable: bo
     return DataError(f"{rows.place(int(missing_n.argmax()), name)}: the value is missing{others}. {advice}")
 
 
-def _warn_of_names(rows: Rows, columns: Iterable[str]) -> None:
+def _warn_of_names(rows: Rows, column: str) -> None:
     """Warn of words that are read as missing values but may be names of clients or countries."""
-    for column in columns:
-        words = rows.null_words(column)
-        if words:
-            warnings.warn(
-                f"Column {column!r}: {' and '.join(map(repr, words))} is read as a missing value. If it is a name, set "
-                f"Table.missing_words=[]; if not, set Table.missing_words={words}.",
-                DataWarning,
-                stacklevel=2,
-            )
+    if words := rows.null_words(column):
+        warnings.warn(
+            f"Column {column!r}: {' and '.join(map(repr, words))} is read as a missing value. If it is a name, set "
+            f"Table.missing_words=[]; if not, set Table.missing_words={words}.",
+            DataWarning,
+            stacklevel=2,
+        )
 
 
 def _refuse_totals(rows: Rows, columns: list[Numbers | WordColumn], used_n: np.ndarray) -> None:
@@ -213,7 +212,7 @@ def _large_enough(rows: Rows, clients: WordColumn, used_n: np.ndarray, min_rows:
     enough_n = used_n & (size_N >= min_rows)[code_n]
     if not enough_n.any():
         raise DataError(
-            f"{rows.sources[0].name}, column {clients.name!r}: no client has {min_rows} rows; the largest has "
+            f"{rows.name}, column {clients.name!r}: no client has {min_rows} rows; the largest has "
             f"{size_N.max()}. Lower Table.min_rows."
         )
     return enough_n

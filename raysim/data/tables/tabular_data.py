@@ -75,7 +75,7 @@ class Table(Data):
         encode: categories "one-hot", or as "integers" from 1, with 0 for unknown ones, which the model ``Tabular``
             embeds.
         missing: rows with missing values: "refuse" them, "drop" them, or fill numbers with the "mean" or "median" of
-            the training rows and make missing words a category.
+            the training rows and make missing words a category. These two drop only rows without a target or client.
         standardize: scale numbers to mean 0 and standard deviation 1 over all training rows ("global") or over those
             of each client ("per client"); "none" keeps them.
         target: whether y holds "classes" or "numbers", if it could be either; None decides by the values.
@@ -208,13 +208,17 @@ class Table(Data):
         if not below:
             return made
         read = set(map(Path, [*made.notes["files"], *made.notes.get("not trained on", ())]))
-        others = [inner for file, inner in below.items() if file not in read]
-        notes = sum(f.suffix == ".md" or any(part.startswith("_") for part in f.parts) for f in others)
+        others = {file: inner for file, inner in below.items() if file not in read}
+        unread = [
+            file
+            for file, inner in others.items()
+            if file.suffix.lower() != ".md" and not any(part.startswith("_") for part in inner.parts)
+        ]
+        folders = [str(place) for place in places if any(file.is_relative_to(place) for file in unread)]
         advice = "If they hold rows, save them as Parquet with that ending."
-        missed = LeftOut("that do not end in .parquet", len(others) - notes, advice)
-        return record_usage(
-            made, str(places[0]), "files", len(read), missed, LeftOut("with notes or logs", notes)
-        )
+        missed = LeftOut("that do not end in .parquet", len(unread), advice)
+        notes = LeftOut("with notes or logs", len(others) - len(unread))
+        return record_usage(made, ", ".join(folders), "files", len(read), missed, notes)
 
     def by_owner(self, column: str) -> dict[str, str]:
         """See ``Data``."""

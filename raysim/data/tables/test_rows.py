@@ -69,14 +69,14 @@ def _complete_rows(rows: Rows, needed: list[Numbers | WordColumn | Texts], table
     """Return the positions of the rows that have a value in each of these columns."""
     used_n = np.ones(len(rows), bool)
     for column in needed:
-        if column.missing_n.any() and table.missing != "drop":
+        if column.missing_n.any() and table.missing == "refuse":
             raise DataError(
                 f"{rows.place(int(column.missing_n.argmax()), column.name)}: the value is missing. Fill it, remove the "
                 "row, or set Table.missing='drop'."
             )
         used_n &= ~column.missing_n
     if not used_n.any():
-        raise DataError(f"each row of {rows.sources[0].name} lacks a value.")
+        raise DataError(f"each row of {rows.sources_of(~used_n)} lacks a value.")
     return np.flatnonzero(used_n)
 
 

@@ -117,7 +117,7 @@ def as_texts(sources: Sequence[Source], names: Sequence[str]) -> Texts:
             columns.append(values.cast(pa.large_string()).to_pylist())
         except pa.ArrowException:
             raise DataError(
-                f"{sources[0].name}, column {name!r}, holds values of type {values.type}. Write one text in each row."
+                f"{rows.name}, column {name!r}, holds values of type {values.type}. Write one text in each row."
             ) from None
     joined = ["\n".join(cell for cell in row if cell and cell.strip()) for row in zip(*columns, strict=True)]
     return Texts(names[0], np.array(joined, object))
@@ -339,7 +339,7 @@ def _dates(rows: Rows, name: str, row: int, value: object) -> DataError:
 
 def _empty(rows: Rows, name: str) -> DataError:
     return TableError(
-        f"{rows.sources[0].name}, column {name!r}, has no value in any row. Fill it in.",
+        f"{rows.name}, column {name!r}, has no value in any row. Fill it in.",
         "Or list the other columns in Table.features.",
         Flaw("has no value in any row"),
     )

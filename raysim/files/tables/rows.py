@@ -80,7 +80,7 @@ def without_fields() -> Iterator[None]:
 def _parquet_files(folder: Path) -> list[Path]:
     """List the Parquet files that ``to_parquet(partition_cols=...)`` or Spark wrote into a folder."""
     hidden = lambda file: any(part.startswith((".", "_")) for part in file.relative_to(folder).parts)
-    files = sorted(file for name in PARQUET for file in folder.rglob(f"*{name}") if not hidden(file))
+    files = sorted(file for file in folder.rglob("*") if file.suffix.lower() in PARQUET and not hidden(file))
     if not files:
         raise DataError(
             f"{folder} is a folder without Parquet files. For other files write a pattern, such as '{folder}/*.csv'."
@@ -125,10 +125,23 @@ class Rows:
             self.types[field.name].add(field.type)
         self.table = _concat_tables(tables)
         if not len(self.table):
-            raise DataError(f"{sources[0].name} has columns, but no rows. Write it again.")
+            raise DataError(f"{self.name} has columns, but no rows. Write it again.")
 
     def __len__(self) -> int:
         return len(self.table)
+
+    @property
+    def name(self) -> str:
+        """The subject of a message about the whole table."""
+        names = [source.name for source in self.sources]
+        return names[0] if len(names) == 1 else f"The table in {_list_sources(names)}"
+
+    def sources_of(self, chosen_n: np.ndarray) -> str:
+        """Name the sources of some rows, [n] bool, beginning with the one that has the most."""
+        counts = Counter[str]()
+        for source, own_m in zip(self.sources, np.split(chosen_n, self.start[1:-1]), strict=True):
+            counts[source.name] += int(own_m.sum())
+        return _list_sources([name for name, count in counts.most_common() if count])
 
     def place(self, row: int, column: str) -> str:
         """Return source, row and column of a value, to begin a message with."""
@@ -166,6 +179,11 @@ class Rows:
                 flaw, cure = source.unusable[source.names[at]]
                 message = f"{source.name}, {flaw.position}, column {column!r}: {flaw.summary}. {cure}."
                 raise TableError(message, flaw=flaw)
+
+
+def _list_sources(names: Sequence[str]) -> str:
+    more = f" and {len(names) - 3:,} more" if len(names) > 3 else ""
+    return ", ".join(names[:3]) + more
 
 
 def _require_one_width(sources: Sequence[Source]) -> None:
