@@ -1,9 +1,7 @@
-"""A NumPy archive as a data set."""
+"""NumPy archives as a data set."""
 
 from __future__ import annotations
 
-import zipfile
-import zlib
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,21 +12,29 @@ from raysim.core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
+from raysim.data.common.archives import array_sizes, arrays_in, is_archive
 from raysim.data.common.usage import LeftOut, is_held_out, record_usage
-from raysim.files.file_paths import PathText, existing
+from raysim.data.image_folder import files_below
+from raysim.files.file_paths import PathText, existing_files
+from raysim.files.folder_names import expanded
 
 _NEEDED = ("x_train", "y_train", "x_test", "y_test")
 
 
 @dataclass(frozen=True)
 class Npz(Data):
-    """One ``.npz`` file with the arrays x_train, y_train, x_test and y_test, and optionally groups.
+    """One ``.npz`` file with x_train, y_train, x_test, y_test and optionally groups; or a file for each client.
 
-    They are treated as by ``Arrays``: integers are labels (cross-entropy), floats are regression targets (squared
+    The arrays are treated as by ``Arrays``: integers are labels (cross-entropy), floats are regression targets (squared
     error), and bytes are pixels.
 
+    In a folder or pattern, each file holds x and y, or arrays with names such as X_train, images and labels. The
+    partition ``ByGroup`` makes each training file a client. Files, subfolders and arrays with "test" in their names
+    form the test set. Without any, a fixed fifth of each client's examples is held out. Validation data are not used.
+
     Args:
-        path: the file, written with ``np.savez(path, x_train=..., y_train=..., x_test=..., y_test=...)``.
+        path: the file, written with ``np.savez(path, x_train=..., y_train=..., x_test=..., y_test=...)``; or a folder
+            or pattern of the clients' files.
         normalize: standardise bytes by the training set's mean and standard deviation; floats are never changed.
         classes: number of classes, if larger than the largest label plus 1.
         augment: random image augmentations for training, such as [RandomCrop, RandomFlip].
@@ -43,10 +49,14 @@ class Npz(Data):
 
     def load(self) -> Dataset:
         """Read the arrays."""
-        file = existing(
-            self.path, "Write one with np.savez(path, x_train=..., y_train=..., x_test=..., y_test=...)."
-        )
-        content = arrays_in(file, _NEEDED, ("groups",))
+        place = expanded(self.path)
+        files = self._find_files()
+        if len(files) == 1 and (place.is_file() or array_sizes(files[0]).keys() >= set(_NEEDED)):
+            content, used, others = _read_whole_set(files[0])
+        else:
+            from raysim.data.client_archives import join_archives  # imports pyarrow, which takes a while
+
+            content, used, others = join_archives(files)
         try:
             arrays = Arrays(
                 *(content[name] for name in _NEEDED),
@@ -55,36 +65,29 @@ class Npz(Data):
                 normalize=self.normalize,
             )
         except ConfigError as error:
-            raise DataError(f"{file.absolute()}: {error}") from None
-        with zipfile.ZipFile(file) as archive:
-            sizes = {entry.filename.removesuffix(".npy"): entry.file_size for entry in archive.infolist()}
-        advice = (
-            f"Npz reads only {', '.join(_NEEDED)} and groups. Join other arrays to these, or remove them."
-        )
-        others = [
-            LeftOut(f"in {name}", size, "" if is_held_out(name) else advice)
-            for name, size in sizes.items()
-            if name not in content
-        ]
-        made = record_usage(arrays.load(), str(file), "bytes", sum(sizes[name] for name in content), *others)
+            raise DataError(f"{place.absolute()}: {error}") from None
+        made = record_usage(arrays.load(), str(place), "bytes", used, *others)
         return with_augmentation(made, self.augment)
 
+    def _find_files(self) -> list[Path]:
+        advice = "Write one with np.savez(path, x_train=..., y_train=..., x_test=..., y_test=...)."
+        places = existing_files(self.path, advice)
+        if len(places) == 1 and places[0].is_file():
+            return places
+        files = {file for place in places for file in (place, *files_below(place)) if is_archive(file)}
+        if not files:
+            raise DataError(f"{expanded(self.path).absolute()} has no .npz file. {advice}")
+        return sorted(files)
 
-def arrays_in(file: Path, needed: tuple[str, ...], optional: tuple[str, ...]) -> dict[str, np.ndarray]:
-    """Read some arrays of an archive. Pickled objects are refused, as unpickling can run code."""
-    try:
-        if not zipfile.is_zipfile(file):
-            raise ValueError("no zip file")
-        with np.load(file, allow_pickle=False) as archive:
-            missing = [name for name in needed if name not in archive.files]
-            if missing:
-                contents = ", ".join(archive.files) or "nothing"
-                raise DataError(
-                    f"{file.absolute()} lacks {', '.join(missing)}; it holds {contents}. Rename its arrays."
-                )
-            return {name: archive[name] for name in (*needed, *optional) if name in archive.files}
-    except (ValueError, OSError, EOFError, zipfile.BadZipFile, zlib.error) as error:
-        raise DataError(
-            f"{file.absolute()} is not an .npz archive of plain arrays ({error}). Write it with np.savez, "
-            "and text from pandas with .to_numpy(str)."
-        ) from error
+
+def _read_whole_set(file: Path) -> tuple[dict[str, np.ndarray], int, list[LeftOut]]:
+    """Return the arrays of a single archive, their bytes, and those of its other arrays."""
+    content = arrays_in(file, _NEEDED, ("groups",))
+    sizes = array_sizes(file)
+    advice = f"Npz reads only {', '.join(_NEEDED)} and groups. Join other arrays to these, or remove them."
+    others = [
+        LeftOut(f"in {name}", size, "" if is_held_out(name) else advice)
+        for name, size in sizes.items()
+        if name not in content
+    ]
+    return content, sum(sizes[name] for name in content), others

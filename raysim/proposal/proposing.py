@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -10,8 +11,10 @@ import numpy as np
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.data.common.archives import is_archive
 from raysim.data.image_folder import is_hidden, is_image
 from raysim.data.tables.fields import TABLES
+from raysim.data.tables.file_clients import FILE
 from raysim.data.tokens.token_folder import RECORD
 from raysim.data.tokens.token_indices import is_prefix
 from raysim.data.tokens.tokenizing import USUAL
@@ -26,12 +29,13 @@ from raysim.proposal.downloads import is_named_as_tokens, standard_draft
 from raysim.proposal.draft import Choice, Draft, Request, at_random, fedavg_training
 from raysim.proposal.images import images
 from raysim.proposal.leaf import leaf, leaf_folder
+from raysim.proposal.names import are_pieces
 from raysim.proposal.tables import NoTarget, table
 
 KINDS = (
     "a table (separated values, JSON, ARFF or libsvm, also compressed, .xlsx, .parquet, or a folder of them), a folder "
     "of images with a folder for each class, a folder of LEAF, a text (.txt), documents or tokens for a "
-    "language model, or arrays (.npz)"
+    "language model, or arrays (.npz, or a folder with one for each client)"
 )
 _PLAIN = (".txt", ".txt.gz")
 
@@ -153,12 +157,19 @@ def _folder(path: Path, request: Request) -> Draft:
     if len(pictures) > 3 * sum(file.suffix.lower() != ".txt" for file in tables):
         return images(path, pictures, request)
     is_note = lambda file: (
-        file.suffix == ".json" or (file.suffix == ".txt" and not table_files.holds_table(file))
+        file.suffix.lower() == ".json"
+        or (file.suffix.lower() == ".txt" and not table_files.holds_table(file))
     )
     if all(map(is_note, tables)) and (draft := standard_draft(path, request)):
         return draft
     if all(file.suffix.lower() == ".txt" for file in tables):
         tables = table_files.by_content(files) or tables
+    if sum(map(is_archive, files)) > len(tables):  # a summary may lie beside the clients' arrays
+        try:
+            return _arrays(path, request)
+        except (ConfigError, DataError):
+            if all(map(is_note, tables)):
+                raise
     if not tables:
         raise DataError(f"{path} has no data that raysim reads. Give {KINDS}.")
     return table(table_files.within(path, tables), request)
@@ -219,22 +230,27 @@ def _text(path: Path, request: Request) -> Draft:
 def _arrays(path: Path, request: Request) -> Draft:
     from raysim.data.npz import Npz
 
-    _without_columns(path, request)
-    loaded = Npz(str(path)).load()
+    by_file = path.is_dir() and request.owner == FILE
+    if request.target or not by_file:
+        _without_columns(path, request)
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # the finished experiment shows them
+        loaded = Npz(str(path)).load()
+    is_one_set = path.is_dir() and not by_file and loaded.owners and are_pieces(list(loaded.owners))
     classes = bool(np.issubdtype(loaded.y_train.dtype, np.integer))
-    if loaded.groups is None or request.number:
+    if loaded.groups is None or request.number or is_one_set:
         clients = request.number or max(2, min(20, len(loaded.x_train) // 50))
         partition, who = at_random(clients, classes=classes)
     else:
-        partition, who, clients = _by_group(loaded.groups, "value of groups")
+        partition, who, clients = _by_group(loaded.groups, "file" if path.is_dir() else "value of groups")
     pictures = loaded.x_train.ndim == 4
     model = [Choice("name", "CNN")] if pictures else [Choice("name", "MLP"), Choice("hidden", [64])]
     data = [Choice("name", "Npz"), Choice("path", request.path_text(path))]
     chosen = [
-        ("target", "y_train"),
+        ("target", "y" if path.is_dir() else "y_train"),
         ("task", f"classification, {loaded.outputs:,} classes" if classes else "regression"),
         ("clients", who),
-        ("test", f"the {len(loaded.x_test):,} examples of x_test"),
+        ("test", f"{len(loaded.x_test):,} of {len(loaded.x_train) + len(loaded.x_test):,} examples"),
     ]
     summary = f"Learns from {len(loaded.x_train):,} examples of shape {list(loaded.x_train.shape[1:])}."
     return Draft(data, partition, model, fedavg_training(0.1, clients), summary, chosen)

@@ -16,9 +16,9 @@ from raysim.core.losses import HIDDEN
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.traits import trait
 from raysim.data.common import loading
+from raysim.data.common.archives import arrays_in
 from raysim.data.common.convert import as_float32, as_numbers
 from raysim.data.common.several_inputs import as_inputs, pack_inputs
-from raysim.data.npz import arrays_in
 from raysim.data.pixels.images import as_bytes, channels_first, standardise_bytes
 from raysim.data.pytorch.client_sets import is_set
 from raysim.data.tables.tabular_data import Table
