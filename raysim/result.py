@@ -485,7 +485,7 @@ class Result:
         folders = texts or has_adapters(module) or table or language
         place, is_folder = saving.destination(path, folders)
         only_weights = (
-            texts or has_adapters(module) or language if is_folder else place.suffix == ".safetensors"
+            texts or has_adapters(module) or language if is_folder else place.suffix.lower() == ".safetensors"
         )
         if only_weights and self._predicts(client, tuned):
             raise ConfigError(

@@ -120,7 +120,7 @@ def target(file: Path, ending: str, known: str) -> Path:
     """
     file = expand_home(file)
     require_parent(file)
-    if file.exists() and not (file.suffix == ending and known.encode() in _content(file)):
+    if file.exists() and not (file.suffix.lower() == ending and known.encode() in _content(file)):
         raise config_error(
             f"{file} exists, and this command did not write it. Choose another file, or delete that one first."
         )

@@ -64,7 +64,7 @@ class Program(TyperGroup):
         word = args[0]
         if word in self.commands or word.startswith("-"):
             return super().resolve_command(ctx, args)
-        if word.endswith((".yaml", ".yml")):
+        if word.lower().endswith((".yaml", ".yml")):
             hint = "Write `raysim run` before an experiment's file. "
         else:
             hint = name_hints.instead(word, self.commands, elsewhere=False)

@@ -26,6 +26,7 @@ from raysim.engine.examples.file_array import CorpusArray
 from raysim.engine.machine import memory
 from raysim.files.file_paths import PathText, existing_files
 from raysim.files.folder_names import expanded
+from raysim.files.suffixes import add_suffix
 
 SUFFIXES = (".bin", ".npy")
 DATATROVE = ".ds"
@@ -262,8 +263,8 @@ def _in(place: Path) -> list[Path]:
 
 
 def _shards(files: list[Path]) -> list[Path]:
-    usual = [file for file in files if file.suffix in SUFFIXES and not is_index(file)]
-    return usual or [file for file in files if file.suffix == DATATROVE]
+    usual = [file for file in files if file.suffix.lower() in SUFFIXES and not is_index(file)]
+    return usual or [file for file in files if file.suffix.lower() == DATATROVE]
 
 
 def _as_sequence(given: str | Sequence[str]) -> Sequence[str]:
@@ -275,7 +276,7 @@ def _places(path: str) -> list[Path]:
     place = expanded(path)
     # Megatron keeps its cache in a folder with the name of the prefix.
     if is_prefix(place) and not (place.exists() and _in(place)):
-        return [Path(f"{place}.bin")]
+        return [add_suffix(place, ".bin")]
     return existing_files(path, "Name files of tokens, their folder, or a pattern such as shards/*.bin.")
 
 

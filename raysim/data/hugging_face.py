@@ -350,9 +350,13 @@ def _with_files_counted(made: Dataset, folder: Path, subset: str | None) -> Data
     builder = import_optional("datasets", "hf").load_dataset_builder(str(folder), subset)
     read = {Path(file).resolve() for files in (builder.config.data_files or {}).values() for file in files}
     others = [file for file in files_below(folder) if file.resolve() not in read]
-    endings = {".csv", ".tsv", ".jsonl", ".parquet", ".arrow", *(file.suffix for file in read)}
+    endings = {".csv", ".tsv", ".jsonl", ".parquet", ".arrow", *(file.suffix.lower() for file in read)}
     pictures = any(is_image(file.name) for file in read)
-    missed = [file for file in others if endings & set(file.suffixes) or (pictures and is_image(file.name))]
+    missed = [
+        file
+        for file in others
+        if endings & set(map(str.lower, file.suffixes)) or (pictures and is_image(file.name))
+    ]
     card = folder / "README.md"
     chosen = card.is_file() and b"\nconfigs:" in card.read_bytes()  # its authors have listed the files
     advice = ""

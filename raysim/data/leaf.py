@@ -24,6 +24,7 @@ from raysim.data.tokenizers import AnyTokenizer, Tokenizer, Words
 from raysim.data.tokens.token_rows import text_dataset
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
+from raysim.files.suffixes import in_any_case
 from raysim.files.text_files import decode_text, encoding_of
 
 _KEYS = {"users": list, "user_data": dict}  # types of the entries in a file
@@ -222,7 +223,9 @@ def _users(folder: Path, opened: dict[Path, int]) -> Iterator[_User]:
 
 
 def _json_files(folder: Path) -> list[Path]:
-    files = sorted(folder.glob("[!.]*.json"))  # archives from macOS have a hidden twin of each file
+    files = sorted(
+        folder.glob(in_any_case("[!.]*.json"))
+    )  # archives from macOS have a hidden twin of each file
     if files:
         return files
     candidates = sorted(path.parent for path in folder.parent.glob(f"*/{folder.name}/*.json"))

@@ -71,7 +71,7 @@ class OnDisk(Data):
 
 def _local_file(path: str, name: Name) -> SamePath | PlainCopy:
     """Return a callable that gives the path of an .npy file on each machine."""
-    if path.endswith(".npy") and "://" not in path:
+    if path.lower().endswith(".npy") and "://" not in path:
         file = existing(path, "Write one with np.save, or np.lib.format.open_memmap.")
         return SamePath(str(file.absolute()))
     return PlainCopy(path if "://" in path else str(expanded(path).absolute()), name)

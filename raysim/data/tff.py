@@ -20,6 +20,7 @@ from raysim.data.tokenizers import AnyTokenizer, Characters, Tokenizer, Words
 from raysim.data.tokens.token_rows import text_dataset
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
+from raysim.files.suffixes import in_any_case
 
 _EXAMPLES = "examples"  # the HDF5 group with a subgroup per client
 _TEXTS: dict[str, tuple[Tokenizer, int]] = {"snippets": (Characters(), 80), "tokens": (Words(), 20)}
@@ -106,7 +107,11 @@ class TFF(Data):
 
 def _files(place: Path) -> tuple[Path, Path]:
     # Archives from macOS have a hidden twin of each file.
-    trains = [place] if place.is_file() else sorted(f for f in place.glob("*_train.h5") if f.name[0] != ".")
+    trains = (
+        [place]
+        if place.is_file()
+        else sorted(f for f in place.glob("*_train" + in_any_case(".h5")) if f.name[0] != ".")
+    )
     if len(trains) != 1:
         candidates = (
             f"{', '.join(file.name for file in trains)}; set TFF.folder to one of them" if trains else "none"

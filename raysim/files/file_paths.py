@@ -13,6 +13,7 @@ import functools
 import glob
 import os
 import typing
+import warnings
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from pathlib import Path
@@ -23,8 +24,10 @@ from pydantic_core import core_schema
 
 from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError, DataError, Plugin, field_types
+from raysim.core.warning_categories import DataWarning
 from raysim.files.folder_names import expanded
 from raysim.files.kept_inputs import as_begun
+from raysim.files.suffixes import add_suffix, in_any_case
 
 P = TypeVar("P", bound=Plugin)
 
@@ -101,7 +104,7 @@ def matching_paths(path: Path | str) -> list[Path]:
     Megatron names a file of tokens and its index by their common prefix, which gives both.
     """
     path = Path(path)
-    pair = [Path(f"{path}.bin"), Path(f"{path}.idx")]
+    pair = [add_suffix(path, ".bin"), add_suffix(path, ".idx")]
     if not path.exists() and all(map(os.path.isfile, pair)):
         return pair
     return [path] if path.exists() else [Path(name) for name in sorted(glob.glob(str(path), recursive=True))]
@@ -121,10 +124,25 @@ def existing(path: str, advice: str) -> Path:
 
 def existing_files(path: str, advice: str) -> list[Path]:
     """Return what ``matching_paths`` finds at a path; errors as for ``existing``."""
+    _warn_of_other_case(expanded(path))
     files = [as_begun(file) for file in matching_paths(as_begun(expanded(path)))]
     if not files:
         raise DataError(f"No file at {expanded(path).absolute()} (from the path {path!r}). {advice}")
     return files
+
+
+def _warn_of_other_case(pattern: Path) -> None:
+    """Warn if *.csv misses a file such as NORTH.CSV. Patterns stay as exact as those of a shell."""
+    if pattern.exists() or not pattern.suffix[1:].isalnum():
+        return
+    wider = pattern.with_suffix(in_any_case(pattern.suffix))
+    if missed := set(matching_paths(wider)).difference(matching_paths(pattern)):
+        warnings.warn(
+            f"{pattern} does not match {min(missed)}, whose suffix differs in letter case. To read such files too, "
+            f"write {wider.name}.",
+            DataWarning,
+            stacklevel=3,
+        )
 
 
 # ---- relative paths --------------------------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
+from raysim.files.suffixes import in_any_case
 
 
 @contextmanager
@@ -69,7 +70,7 @@ def follow_umask(folder: Path) -> None:
         probe.touch()
         mode = probe.stat().st_mode
         probe.unlink()
-        for file in folder.rglob("*.safetensors"):
+        for file in folder.rglob(in_any_case("*.safetensors")):
             file.chmod(mode & 0o777)
 
 

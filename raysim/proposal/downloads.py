@@ -52,7 +52,7 @@ def standard_draft(path: Path, request: Request) -> Draft | None:
 def is_named_as_tokens(path: Path, endings: tuple[str, ...] = (".bin", ".npy", ".ds")) -> bool:
     """Return whether a path is a file with one of these endings, a folder with one, or Megatron's prefix."""
     return is_prefix(path) or any(
-        file.suffix in endings and file.is_file() for file in (path, *path.glob("*"))
+        file.suffix.lower() in endings and file.is_file() for file in (path, *path.glob("*"))
     )
 
 

@@ -11,6 +11,7 @@ import numpy as np
 from raysim.data.image_folder import is_image
 from raysim.data.leaf import Leaf
 from raysim.data.pixels.images import levels
+from raysim.files.suffixes import in_any_case
 from raysim.files.tables.columns import WordColumn
 from raysim.files.tables.formats import read_beginning
 from raysim.files.tables.sources import Progress
@@ -79,7 +80,7 @@ def leaf(folder: Path, request: Request) -> Draft:
 
 
 def _files(folder: Path) -> list[Path]:
-    return sorted((folder / "train").glob("[!.]*.json"))
+    return sorted((folder / "train").glob(in_any_case("[!.]*.json")))
 
 
 def _tweets_and_name(file: Path) -> tuple[list[str], Any]:

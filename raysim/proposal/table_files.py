@@ -15,6 +15,7 @@ from raysim.core.interfaces import DataError
 from raysim.data.tables.fields import PARQUET, TABLES
 from raysim.data.tables.training_files import held_out_files
 from raysim.files.file_paths import matching_paths
+from raysim.files.suffixes import in_any_case
 from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.proposal import names
 from raysim.proposal.draft import list_names
@@ -61,7 +62,12 @@ def holds_table(file: Path) -> bool:
 
 def _is_aside(file: Path) -> bool:
     about = names.words(file.name)[:1] in (["readme"], ["license"], ["licence"])
-    return about or file.name.startswith((".", "_", "~$")) or file.name == "Index" or file.suffix == ".names"
+    return (
+        about
+        or file.name.startswith((".", "_", "~$"))
+        or file.name == "Index"
+        or file.suffix.lower() == ".names"
+    )
 
 
 def _spelled_out(name: str) -> str:
@@ -108,7 +114,9 @@ def within(folder: Path, files: Sequence[Path]) -> TableFiles:
     Raises:
         DataError: no pattern names just the training files.
     """
-    if all("=" in file.relative_to(folder).parts[0] and file.name.endswith(PARQUET) for file in files):
+    if all(
+        "=" in file.relative_to(folder).parts[0] and file.name.lower().endswith(PARQUET) for file in files
+    ):
         return TableFiles(folder)  # its folders are columns
     folder = Path(os.path.commonpath([file.parent for file in files]))
     part = {file: names.part_of(_spelled_out(str(file.relative_to(folder)))) for file in files}
@@ -158,6 +166,10 @@ def _pattern(folder: Path, files: Sequence[Path]) -> Path:
         base.joinpath(*map(_common, levels[:-1]), _pattern_with_digit(levels[-1])),
         base / "**" / f"*{ending}",
     ]
+    suffix = _ending(files[0])
+    if suffix and len({file.name[-len(suffix) :] for file in files}) > 1:
+        stems = _common([file.name[: -len(suffix)] for file in files])
+        patterns.insert(0, base.joinpath(*map(_common, levels[:-1]), stems + in_any_case(suffix)))
     matches = {pattern: list(map(str, matching_paths(pattern))) for pattern in patterns}
     for left_out in (
         lambda _: (),

@@ -86,7 +86,7 @@ class PlainCopy:
         # Without a lock several processes may write at once. With one, a fixed name replaces what a kill has left.
         part = file.with_suffix(".part" if is_locked else f".{secrets.token_hex(4)}.part")
         try:
-            if self.source.endswith(".npy"):
+            if self.source.lower().endswith(".npy"):
                 fs, root = open_file_system(self.source)
                 _require_room(file.parent, fs.size(root) or 0)
                 with_retries(lambda: fs.get_file(root, str(part)))

@@ -11,6 +11,7 @@ import numpy as np
 
 from raysim.core.interfaces import DataError
 from raysim.core.warning_categories import DataWarning
+from raysim.files.suffixes import add_suffix
 
 _HEAD = struct.Struct("<9sQBQQ")  # of Megatron's index: mark, version, type, sequences, documents
 _TYPES = {1: "u1", 2: "i1", 3: "<i2", 4: "<i4", 5: "<i8", 6: "<f8", 7: "<f4", 8: "<u2"}
@@ -18,12 +19,15 @@ _TYPES = {1: "u1", 2: "i1", 3: "<i2", 4: "<i4", 5: "<i8", 6: "<f8", 7: "<f4", 8:
 
 def is_index(file: Path) -> bool:
     """Return whether a file only describes tokens that are in another one."""
-    return file.name.endswith((".idx", ".ds.index", ".ds.metadata", ".ds.loss")) or "_indexmap_" in file.name
+    return (
+        file.name.lower().endswith((".idx", ".ds.index", ".ds.metadata", ".ds.loss"))
+        or "_indexmap_" in file.name
+    )
 
 
 def is_prefix(path: Path) -> bool:
     """Return whether a path names a corpus as Megatron does, without the endings .bin and .idx."""
-    return all(Path(f"{path}{ending}").is_file() for ending in (".bin", ".idx"))
+    return all(add_suffix(path, ending).is_file() for ending in (".bin", ".idx"))
 
 
 def recorded_type(file: Path) -> np.dtype | None:
@@ -32,8 +36,8 @@ def recorded_type(file: Path) -> np.dtype | None:
     Raises:
         DataError: the type is not one of integers.
     """
-    megatron = file.suffix == ".bin"
-    index = file.with_suffix(".idx") if megatron else Path(f"{file}.metadata")
+    megatron = file.suffix.lower() == ".bin"
+    index = add_suffix(file.with_suffix(""), ".idx") if megatron else add_suffix(file, ".metadata")
     recorded = (_of_megatron if megatron else _of_datatrove)(index) if index.is_file() else None
     if recorded is None:
         return None

@@ -12,7 +12,10 @@ from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError
 from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Loaders, Table
+from raysim.data.image_folder import files_below
 from raysim.data.tokens.earlier_text import FAULTS, earlier_readings
+from raysim.files.file_paths import matching_paths, paths
+from raysim.files.folder_names import expanded
 from raysim.runtime.earlier.format_6_clients import data_of_format_6
 from raysim.stored import origin
 
@@ -30,6 +33,11 @@ _CORRECTED: list[tuple[int, type[Data], str]] = [
     (4, Corpus, "the type of tokens with an index, or other files beside them"),
 ]
 """The last format of runs with a reader's fault, the reader, and what it misread."""
+_ONLY_IN_LOWER_CASE: dict[type[Data], tuple[str, ...]] = {
+    Table: (".parquet", ".pq"),
+    Leaf: (".json",),
+    Corpus: (".bin", ".npy", ".ds", ".idx"),
+}
 
 
 def misread(data: Data, format: int) -> str:
@@ -37,9 +45,23 @@ def misread(data: Data, format: int) -> str:
     data = getattr(data, "data", data)  # what UnitSphere scales
     if format <= 5 and isinstance(data, Loaders) and data.was_miscounted():
         return "the numbers of examples in loaders, which weight the clients"
+    if format <= 7 and _has_upper_case_suffix(data):
+        return "files with a suffix in upper case"
     return "; ".join(
         fault for last, reader, fault in _CORRECTED if format <= last and isinstance(data, reader)
     )
+
+
+def _has_upper_case_suffix(data: Data) -> bool:
+    """Return whether the data include files that the releases up to format 7 skipped."""
+    skipped = _ONLY_IN_LOWER_CASE.get(type(data))
+    if skipped is None:
+        return False
+    places = [place for path in paths(data) for place in matching_paths(expanded(path))]
+    files = [file for place in places for file in files_below(place)]
+    if isinstance(data, Corpus):  # it also filters the matches of a pattern
+        files += places
+    return any(file.suffix.lower() in skipped and not file.suffix.islower() for file in files)
 
 
 def wrong_augmentation_in_format_4(data: Data) -> Iterator[str]:
