@@ -11,14 +11,16 @@ from typing import Any
 
 from raysim import spec
 from raysim.core.common.equality import same
-from raysim.core.plugin import ConfigError, Plugin, field_types, shown
+from raysim.core.plugin import ConfigError, Plugin, shown
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import Edit, merge_changes, split_additions
 from raysim.spec.fields import flat
+from raysim.study.condition_hints import explain_condition
 from raysim.study.overwritten import Choices, Overwrite, find_overwrites
 from raysim.study.variants import (
     changes_by_label,
     fields_set_by,
+    is_field,
     naming_variant,
     require_few,
     split_spaces,
@@ -121,7 +123,7 @@ def apply_conditions(
     spaces = {}
     for label, condition, variant in grid.cells():
         spaces[label] = split_spaces(label, conditions[condition])[1]
-        with naming_variant(label):
+        with explain_condition(variant, conditions[condition], grid.variants, build), naming_variant(label):
             made[label] = build(variant, conditions[condition])
     return with_overwrites(grid, conditions, made, build=build, merge=merge), made, spaces
 
@@ -181,20 +183,16 @@ def spaces_by_cell(tune: dict[str, Any], grid: Grid, own: Mapping[str, dict[str,
     return with_own_spaces(tune | {"variants": {k: v for k, v in given.items() if k not in shared}}, spaces)
 
 
-def _is_field(path: Any) -> bool:
-    return str(path).partition(".")[0] in (*field_types(Simulation), "over")
-
-
 def _is_level(value: Any) -> bool:
     """Return whether a value looks like changes to an experiment, and not like a component."""
     if not isinstance(value, Mapping):
         return value is None
-    return not value or any(_is_field(path) and path != "name" for path in value)
+    return not value or any(is_field(path) and path != "name" for path in value)
 
 
 def _is_axis(entry: Changes) -> bool:
     """Return whether an entry of ``conditions`` is an axis with levels; a plain condition has only fields as keys."""
-    return any(not _is_field(key) and _is_level(value) for key, value in entry.items())
+    return any(not is_field(key) and _is_level(value) for key, value in entry.items())
 
 
 def _read_axis(name: str, entry: Changes) -> dict[str, Changes]:

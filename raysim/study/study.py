@@ -39,6 +39,7 @@ from raysim.study import (
     shipped,
     variants as written,
 )
+from raysim.study.condition_hints import explain_condition
 from raysim.study.derived import read_derived
 from raysim.study.grid import (
     Changes,
@@ -610,7 +611,8 @@ def _build_variants(
     spaces = {}
     for label, condition, variant in grid.cells():
         spaces[label] = written.split_spaces(label, (block.variants[variant], *conditions[condition]))[1]
-        made[label] = build(variant, conditions[condition], label)
+        with explain_condition(variant, conditions[condition], grid.variants, build):
+            made[label] = build(variant, conditions[condition], label)
     if not block.conditions:
         return None, made, None if tune is None else written.with_own_spaces(tune, spaces)
     grid = with_overwrites(grid, conditions, made, build=build, merge=merge)

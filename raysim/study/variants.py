@@ -21,12 +21,12 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from raysim import spec
-from raysim.core.plugin import ConfigError, Count, Plugin, shown
+from raysim.core.plugin import ConfigError, Count, Plugin, field_types, shown
 from raysim.report.targets import require_target
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import find_ellipses, merge_changes, split_additions
@@ -152,12 +152,33 @@ def changes_by_label(what: str, written: Any) -> dict[str, dict[str, Any]]:
     for label, changes in entries.items():
         if len(label) > LABEL:
             raise ConfigError(f"{what} {shown(label)} needs a label of {LABEL} characters at most.")
+        if what == "Condition" and isinstance(changes, (list, tuple)) and changes:
+            axis = describe_axis(label if is_field(label) else "FIELD", changes)
+            raise ConfigError(f"Condition {label!r} is the list {shown(changes)}. {axis}")
         if not isinstance(changes, dict):
             raise ConfigError(
                 f"{what} {label!r} must be a mapping of changes to the experiment, such as {{rule: {{name: "
                 f"Averaging}}}} or {{local.optimizer.lr: 0.1}}, got {shown(changes)}."
             )
     return entries
+
+
+def is_field(path: Any) -> bool:
+    """Return whether a key begins with a field of an experiment, and so is not a label."""
+    return str(path).partition(".")[0] in (*field_types(Simulation), "over")
+
+
+def describe_axis(path: str, values: Sequence[Any]) -> str:
+    """Show how to write the first values of a field as an axis of conditions."""
+    name = path.rpartition(".")[2]
+    levels = {}
+    for number, value in enumerate(values[:3], 1):
+        if type(value) in (bool, int, float, str):
+            levels[f"{name} {value}"] = {path: value}
+        else:
+            levels[f"{name} {number}"] = {path: "VALUE"}
+    axis = spec.write_yaml({name: levels}, width=1000, flow=True).strip()
+    return f"To compare several values, write an axis with a label for each: conditions: {axis}"
 
 
 def panels_for_list(block: dict[str, Any], panels: tuple[Panel, ...]) -> tuple[Panel, ...]:
