@@ -10,6 +10,7 @@ from raysim.report import judging
 from raysim.report.headline import caution
 from raysim.report.units import better, is_cost
 from raysim.runtime.measuring.guessed_loss import is_guessed
+from raysim.study.measured_columns import Unmeasured, find_unmeasured
 
 from .definition import NotMeasured, SweepDefinition
 from .results import comparable
@@ -33,24 +34,36 @@ def require_metric(definition: SweepDefinition, columns: Iterable[str]) -> None:
     Raises:
         ConfigError: the message lists a run's columns, or says how to set the direction.
     """
-    columns = [name for name in columns if name != "round"]
-    if (
-        "loss" not in columns
-        and is_guessed(definition.base)
-        and not set(definition.block.deciding_columns) <= set(columns)
-    ):
-        raise NotMeasured(
-            f"The sweep ranks by {' at '.join(definition.block.deciding_columns)}, but raysim cannot tell which loss "
-            f"fits the function in Local.train. Set Simulation.loss, or rank by one of {', '.join(columns)}."
-        )
-    if definition.block.metric not in (*columns, "round"):
-        raise NotMeasured(
-            f"sweep.metric is {definition.block.metric!r}, which no run measures. Known: {', '.join(columns)}."
-        )
-    if (budget := judging.budget_of(definition.block.at)) and budget[0] not in (*columns, "round"):
-        costs = ", ".join(["rounds", *filter(is_cost, columns)])
-        raise NotMeasured(f"sweep.at is a budget of {budget[0]}, which no run counts. Known: {costs}.")
+    known = list(columns)
+    needed = definition.block.deciding_columns
+    if judging.target_of(definition.block.at) and not _lacks_loss(definition, known):
+        needed = needed[:1]  # a run without the target's column has missed it
+    for column in needed:
+        if column not in (*known, "round"):
+            raise not_measured_error(definition, Unmeasured(column, known))
     require_direction(definition)
+
+
+def not_measured_error(definition: SweepDefinition, found: Unmeasured) -> NotMeasured:
+    """Return the error for a sweep whose metric, budget or target is missing."""
+    block = definition.block
+    known = [name for name in found.known if name != "round"]
+    advice = Unmeasured(found.column, known).advice()
+    if _lacks_loss(definition, known):
+        return NotMeasured(
+            f"The sweep ranks by {' at '.join(block.deciding_columns)}, but raysim cannot tell which loss "
+            f"fits the function in Local.train. Set Simulation.loss, or rank by one of {', '.join(known)}."
+        )
+    if found.column == block.metric:
+        return NotMeasured(f"sweep.metric is {found.column!r}, which no run measures. {advice}")
+    if judging.target_of(block.at):
+        return NotMeasured(f"sweep.at is a target of {found.column!r}, which no run measures. {advice}")
+    costs = ", ".join(["rounds", *filter(is_cost, known)])
+    return NotMeasured(f"sweep.at is a budget of {found.column}, which no run counts. Known: {costs}.")
+
+
+def _lacks_loss(definition: SweepDefinition, columns: list[str]) -> bool:
+    return "loss" not in columns and is_guessed(definition.base)
 
 
 def require_direction(definition: SweepDefinition) -> None:
@@ -87,13 +100,16 @@ def describe_unused_placement(definition: SweepDefinition, on_gpus: bool = False
 
 
 def metric_warnings(definition: SweepDefinition) -> list[str]:
-    """Return warnings of a metric that judges the wrong model, or whose meaning a varied field changes."""
+    """Return warnings of a metric that is unknown, judges the wrong model, or changes with a varied field."""
     by_function = definition.base.evaluation.function is not None
     texts = [caution("The sweep", column, definition.kinds) for column in definition.block.deciding_columns]
     texts += [
         comparable.caution(column, definition.spaces, by_function)
         for column in definition.block.deciding_columns
     ]
+    shown = definition.block.columns
+    if shown and (found := find_unmeasured(shown, list(definition.known_experiments()), may_run=False)):
+        texts.append(f"sweep.columns names {found.column!r}, which no run measures. {found.advice()}")
     return list(filter(None, texts))
 
 

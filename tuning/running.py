@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import itertools
-import warnings
 from collections.abc import Sequence
 
 from raysim.core.warning_categories import ResultWarning, UnusedFieldWarning, WarningRecord, is_fatal_warning
 from raysim.files.kept_inputs import Changed
-from raysim.report.judging import budget_of, rows_of
+from raysim.report.judging import rows_of, target_of
 from raysim.runtime.jobs import checkpoints
 from raysim.runtime.jobs.calls import error_text
 from raysim.runtime.jobs.reporting import has_listeners, notify, report_warning
 from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.jobs.searches import Search
 from raysim.runtime.listeners.warning_once import each_warning_once
-from raysim.runtime.processes import on_workers
+from raysim.study.measured_columns import USUAL_COLUMNS, find_unmeasured, runs_locally
 
 from . import spaces
 from .definition import Key, SweepDefinition
@@ -29,22 +27,12 @@ from .run_checks import (
     describe_substitution,
     describe_unused_placement,
     metric_warnings,
+    not_measured_error,
     require_direction,
     require_metric,
 )
 from .search.stages import Proposal
 from .sweep_work import OpenSweep, has_runs_without_device, stacks_of, width_of, work_of
-
-_USUAL = (
-    "loss",
-    "accuracy",
-    "train_loss",
-    "client_updates",
-    "bits_up",
-    "bits_down",
-    "seconds",
-    "examples_seen",
-)
 
 
 def search_of(sweep: OpenSweep) -> Search:
@@ -154,24 +142,18 @@ def _as_run(sweep: OpenSweep, key: Key, outcome: Outcome, seconds: float) -> Run
 
 
 def try_metric(definition: SweepDefinition) -> None:
-    """Run one round to check an unusual metric before all runs start.
+    """Check an unusual metric, budget or target before all runs start.
 
     Raises:
-        ConfigError: the metric is not measured, or its direction is unknown.
+        ConfigError: it is not measured, or the metric's direction is unknown.
         KeyboardInterrupt: on Ctrl-C.
     """
-    place = definition.base.placement
-    budget = budget_of(definition.block.at)
-    metric = definition.block.metric
-    is_held_out = bool(definition.base.evaluation.validation) and metric in ("val_loss", "val_accuracy")
-    is_usual = (is_held_out or metric in _USUAL) and (budget is None or budget[0] in (*_USUAL, "round"))
-    if not is_usual and not place.actors and not on_workers(place):
-        point = definition.first_point
-        metrics = None
-        with contextlib.suppress(Exception), warnings.catch_warnings():  # the runs report their own
-            warnings.simplefilter("ignore")
-            one = definition.simulation(point).replaced(rounds=1, evaluate_every=1, loggers=())
-            metrics = one.run(None, progress=False).uninterrupted().metrics
-        if metrics is not None and status_of(rows_of(metrics)) == "finished":
-            require_metric(definition, metrics.columns)  # also those that are still undefined, as 0 / 0
+    block = definition.block
+    target = target_of(block.at) or {}
+    usual = (*USUAL_COLUMNS, "val_accuracy") if definition.base.evaluation.validation else USUAL_COLUMNS
+    # The first run shows a missing metric or budget too, but a missing target would only count as missed.
+    columns = [column for column in block.deciding_columns if column not in usual or column in target]
+    may_run = bool(target) or runs_locally(definition.base)
+    if found := find_unmeasured(columns, definition.kinds, may_run):
+        raise not_measured_error(definition, found)
     require_direction(definition)

@@ -209,11 +209,14 @@ def _write_figures(
 
 
 def _require_columns(study: Study, panels: tuple[Panel, ...]) -> None:
-    """Refuse a wrong ``--metric`` or ``--against`` before the runs."""
-    from raysim.study.summary import require_possible
+    """Refuse a column of --metric or --against that no run would have, before the runs."""
+    from raysim.study.measured_columns import require_measured, runs_locally
+    from raysim.study.summary import drawn_columns
 
-    if columns := [column for panel in panels for column in (panel.metric, *panel.against) if column]:
-        require_possible(columns, study.variants.values(), study.target)
+    experiments = study.variants.values()
+    # The study may have ended, and must then need no cluster. Tuning may choose parts with further columns.
+    may_run = study.tune is None and all(map(runs_locally, experiments))
+    require_measured({"--metric or --against": drawn_columns(panels, study.target)}, experiments, may_run)
 
 
 def _panels(

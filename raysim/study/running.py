@@ -24,6 +24,7 @@ from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.logged_runs import Loggers, open_loggers
 from raysim.study import redoing, run_folders, summary, validation
 from raysim.study.kept_code import KeptCode
+from raysim.study.measured_columns import require_measured
 from raysim.study.plan import Cell, PlannedRun, StudyPlan
 from raysim.study.planning import complete_cells
 from raysim.study.results import StudyResults, collect_results, draw_figure
@@ -106,16 +107,27 @@ def _warn_of_global_model(plan: StudyPlan) -> None:
 
 def _prepare_folder(plan: StudyPlan, root: Path | str | None, fresh: bool) -> None:
     """Refuse what would end the study after its runs, and with ``fresh`` remove earlier ones."""
-    settings = plan.settings
-    if plan.tuning is not None:
-        drawn = [column for panel in settings.panels for column in (panel.metric, *panel.against) if column]
-        summary.require_possible([*drawn, *settings.columns], plan.variants().values(), settings.target)
     places = [place for cell in plan.cells.values() for place in cell.places(root, plan.seeds)]
     if root is not None:
         run_folders.require_room(root, places)
+    has_work = fresh or not places or any(run_folders.state(each) not in run_folders.ENDED for each in places)
+    _require_columns(plan, has_work)
     if fresh:
         for place in filter(run_folders.has_run, places):
             run_folders.remove(place)
+
+
+def _require_columns(plan: StudyPlan, has_work: bool) -> None:
+    settings = plan.settings
+    asked = {
+        "study.plot": summary.drawn_columns(settings.panels, settings.target),
+        "study.columns": settings.columns,
+        "study.target": settings.target or (),
+    }
+    experiments = [cell.experiment for cell in plan.cells.values()]
+    if plan.tuning is not None:
+        experiments += plan.tuning.list_alternatives()
+    require_measured(asked, experiments, may_run=has_work)
 
 
 class _StudyJob:

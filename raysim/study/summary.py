@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import functools
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pandas as pd
 from typing_extensions import Unpack
 
-from raysim import spec
 from raysim.core.plugin import ConfigError
 from raysim.report import plots
 from raysim.report.bandwidth import BANDWIDTH, draw_times
-from raysim.report.columns import KNOWN, descriptions_of
 from raysim.report.figures.good_range import GoodRange, ink_on
 from raysim.report.headline import headlines
 from raysim.report.plots import literal
@@ -23,11 +21,10 @@ from raysim.report.tables import Runs, has_diverged, require_column, summarise_r
 from raysim.report.units import axis_label, direction, duration, scale, with_unit
 from raysim.report.view import Options, View
 from raysim.simulation import Simulation
-from raysim.spec.registry import suggestion
 from raysim.stopping import reason_in_brackets, why_over
 from raysim.study.grid import Grid as Grid
 from raysim.study.panels import draw_grid
-from raysim.study.variants import HEAT_MAP
+from raysim.study.variants import HEAT_MAP, Panel
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -52,21 +49,15 @@ def _require_target(columns: list[str], target: Mapping[str, float] | None) -> N
         )
 
 
-def require_possible(
-    columns: list[str], experiments: Collection[Simulation], target: Mapping[str, float] | None
-) -> None:
-    """Refuse columns that no run can have, before any has begun. The user's own code may measure anything."""
-    _require_target(columns, target)
-    if any(
-        list(spec.own_parts(each)) or each.evaluation.metrics or each.evaluation.test_sets
-        for each in experiments
-    ):
-        return
-    for column in columns:
-        if column not in (BANDWIDTH, HEAT_MAP) and not descriptions_of(column):
-            raise ConfigError(
-                f"No run of the study has a column {column!r}. {suggestion(column, list(KNOWN))}"
-            )
+def drawn_columns(panels: Iterable[Panel], target: Mapping[str, float] | None) -> list[str]:
+    """Return the columns of the metrics that some panels name.
+
+    Raises:
+        ConfigError: a panel needs a target, and the study has none.
+    """
+    named = [column for panel in panels for column in (panel.metric, *panel.against) if column]
+    _require_target(named, target)
+    return [column for column in named if column not in (BANDWIDTH, HEAT_MAP)]
 
 
 def figure(

@@ -223,7 +223,7 @@ def test_compare_runs_a_study_and_prints_one_table(here, capsys):
     assert Path("runs/tiny/slow-1/metrics.jsonl").exists()
     assert call("compare", "tiny.yaml", "rounds=2", "--metric", "accuracy") == 0
     assert call("compare", "tiny.yaml", "rounds=2", "--metric", "f1") == 2
-    assert "No run of the study has a column 'f1'. Known: round, loss" in capsys.readouterr().err
+    assert "names 'f1', which no run measures. Known: round, loss" in capsys.readouterr().err
     assert call("compare", "runs/tiny/slow-0", "runs/tiny/slow-1") == 0  # they are runs like any other
 
 

@@ -60,6 +60,7 @@ from raysim.stored.mirror import working_folder
 from raysim.stored.report_files import renew_report
 from raysim.study import budgets
 from raysim.study.earlier_studies import CUT, warn_of_faults
+from raysim.study.measured_columns import require_measured, runs_locally
 from raysim.study.run_folders import slugs
 from raysim.study.run_length import has_decay, planned_privacy
 from raysim.study.variants import naming_variant, require_few, variant
@@ -229,6 +230,9 @@ class Regimes:
         Raises:
             ConfigError: the experiment's data do not fit the block, or the folder cannot be written.
         """
+        experiments = self.variants.values()
+        may_run = all(map(runs_locally, experiments))  # on a cluster, the first runs show a missing metric
+        require_measured({"regimes.metric": [self.block.metric]}, experiments, may_run)
         with like_ctrl_c(), report_job("regimes", self.name, progress, tell):
             if folder is None:
                 self._run(RunCache(None))

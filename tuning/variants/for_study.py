@@ -29,6 +29,7 @@ from raysim.study.variants import naming_variant
 from ..definition import base_experiment, with_point
 from ..earlier.studies import earlier_spaces, with_earlier_trials, wrong_fields
 from ..results.best import Best, NoBest, end_at
+from ..spaces import Listed
 from ..sweep_block import SweepConfig, read_block
 from ..sweep_folder import Folder
 from . import definitions, tuned_fields
@@ -219,6 +220,13 @@ class StudyTuning:
         for each in (Folder(folder / slug) for slug in slugs(list(self._given)).values()):
             with each.hold_lock() if each.exists else contextlib.nullcontext():
                 pass
+
+    def list_alternatives(self) -> Iterator[Simulation]:
+        """Yield the experiments among which tuning chooses a part or a switch. They may report other columns."""
+        for found in self.sweep.variants.values():
+            listed = [space for space in found.definition.spaces.values() if isinstance(space, Listed)]
+            if any(type(value) not in (int, float) for space in listed for value in space.values):
+                yield from found.definition.known_experiments()
 
     @property
     def varies_loss(self) -> bool:
