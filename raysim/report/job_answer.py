@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import bisect
+from collections.abc import Callable, Sequence
 
 from rich.console import Console, Group, RenderableType
 from rich.text import Text
@@ -34,10 +35,10 @@ def _choose_parts(report: JobReport, room: int) -> list[RenderableType]:
     all_rows = len(report.table.rows) if report.table else 0
     rows = min(all_rows, LINES)
     cautions = len(report.cautions)
-    while rows > MIN_ROWS and _count_lines(_ending(report, rows)) > room:
-        rows -= 1
-    while cautions > MIN_CAUTIONS and _count_lines(_ending(report, rows, cautions)) > room:
-        cautions -= 1
+    if _count_lines(_ending(report, rows)) > room:
+        rows = _largest_that_fits(range(MIN_ROWS, rows), room, lambda count: _ending(report, count))
+        counts = range(MIN_CAUTIONS, cautions + 1)
+        cautions = _largest_that_fits(counts, room, lambda count: _ending(report, rows, count))
     ending = _ending(report, rows, cautions)
     room -= _count_lines(ending)
     further = [*map(Text, report.notes), *report.tables]
@@ -50,6 +51,12 @@ def _choose_parts(report: JobReport, room: int) -> list[RenderableType]:
     if report.details or len(shown) < len(further) or rows < all_rows:
         shown.insert(0, hint)
     return [*shown, ending]
+
+
+def _largest_that_fits(counts: range, room: int, render: Callable[[int], RenderableType]) -> int:
+    """Return the largest count whose output has at most ``room`` lines, or else the start of the range."""
+    fitting = bisect.bisect_right(counts, room, key=lambda count: _count_lines(render(count)))
+    return counts.start + max(0, fitting - 1)
 
 
 def _ending(report: JobReport, max_rows: int | None = None, max_cautions: int | None = None) -> Group:

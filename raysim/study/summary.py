@@ -188,7 +188,9 @@ def over_seeds(tables: list[pd.DataFrame], how: str) -> pd.DataFrame:
     """
     rows = min(len(table) for table in tables)
     shared = [c for c in tables[0].columns if all(c in table for table in tables)]
-    stack = np.stack([table[shared].iloc[:rows].to_numpy(np.float64) for table in tables])
+    # Selecting columns would take most of the time, and seeds nearly always have the same.
+    alike = [table if table.columns.tolist() == shared else table[shared] for table in tables]
+    stack = np.stack([table.to_numpy(np.float64)[:rows] for table in alike])
     round = stack[:, :, shared.index("round")]
     apart = (round != round[0]).any(0)
     if "loss" in shared:

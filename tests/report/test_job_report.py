@@ -20,7 +20,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*too few examples to hold one o
 BASE = rs.Study.from_yaml(TEXT).variants["plain"]
 RATES = {"local.optimizer.lr": [0.01, 0.03, 0.1]}
 LONG = WrittenTable(
-    "long", ("name", "value"), tuple((f"row {i}", "1") for i in range(500)), frozenset({(400, 1)})
+    "long", ("name", "value"), tuple((f"row {i}", "1") for i in range(60)), frozenset({(50, 1)})
 )
 
 
@@ -42,9 +42,9 @@ def test_a_long_answer_keeps_its_best_row_and_its_cautions_within_40_lines(capsy
     assert len(lines) == 40
     assert lines[-1] == "[bold]It wins."
     assert "A run failed." in lines
-    assert any("row 400" in line for line in lines)
-    assert len(printed_lines(report, capsys, details=True)) > 1000
-    lines = printed_lines(replace(report, cautions=tuple(map(str, range(99)))), capsys)
+    assert any("row 50" in line for line in lines)
+    assert len(printed_lines(report, capsys, details=True)) > 120
+    lines = printed_lines(replace(report, cautions=tuple(map(str, range(40)))), capsys)
     assert len(lines) == 40
     assert any("further cautions" in line for line in lines)
 

@@ -13,6 +13,7 @@ from raysim.report.field_labels import field_labels
 from raysim.report.units import count_text
 from raysim.report.written_table import WrittenTable, cross_table
 from raysim.spec.fields import value_text
+from raysim.study.protocol import join_words
 
 from ..records import Run, group_by_trial, paths_of
 from ..spaces import Listed, label
@@ -107,7 +108,8 @@ class SweepReport:
             caption.append(f"{count_text(beyond, 'poor result')} beyond the axis")
         if stopped := (self._table["stopped"] > 0).sum():
             caption.append(f"{stopped} stopped early by the scheduler")
-        return ChartGroup("sweep", self._outline.name, tuple(charts), "; ".join(caption))
+        title = f"{self._measure} by {join_words(self._labels.values())}"
+        return ChartGroup("sweep", title, tuple(charts), "; ".join(caption))
 
     def _chart(self, field: str, parts: dict[str, pd.DataFrame], has_lines: bool) -> Chart:
         drawing = self._drawing
@@ -126,7 +128,7 @@ class SweepReport:
 
         style = "line" if has_lines and drawing.numeric(field) else "points"
         series = [series_of(name, part, style, i) for i, (name, part) in enumerate(parts.items())]
-        series.append(series_of("chosen", self._table.head(1), "chosen"))
+        series.append(series_of("chosen", self._table.head(1), "chosen", len(parts)))
         low, high = plain_numbers(drawing.ends)
         y = Axis(drawing.label, is_log=bool(drawing.on_axis.log), low=low, high=high)
         return Chart("", x, y, tuple(each for each in series if each.xs))
