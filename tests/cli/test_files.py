@@ -40,7 +40,7 @@ def test_a_figure_of_somebodys_keeps_its_name(here, capsys, command, name):
     for _ in range(2):  # raysim's own is drawn anew
         assert call(*command) == 0
         said = capsys.readouterr()
-        assert said.out.endswith(f"{name}-2.png\n")
+        assert f"{name}-2.png" in said.out.split()
         assert f"{name}.png" in said.err
     assert mine.read_bytes() == b"mine"
     assert sorted(p.name for p in here.glob("*.png")) == [f"{name}-2.png", f"{name}.png"]

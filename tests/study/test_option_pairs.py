@@ -99,7 +99,10 @@ def outcome(root, *names):
         mock.patch.dict("os.environ", COLUMNS="400"),
     ):
         try:
-            app(["compare", str(root / "s.yaml"), *words, "--folder", str(runs)], standalone_mode=False)
+            app(
+                ["compare", str(root / "s.yaml"), *words, "--details", "--folder", str(runs)],
+                standalone_mode=False,
+            )
         except rs.ConfigError as error:
             print(names, "refused:", error, file=sys.stderr)
             return None

@@ -218,7 +218,7 @@ def test_compare_runs_a_study_and_prints_one_table(here, capsys):
     out = capsys.readouterr().out
     assert out.count(", seed ") == 4
     assert "tiny: final values, mean ± standard deviation of 2 seeds" in out
-    assert out.rstrip().endswith("tiny.png")
+    assert "\nFiles: tiny.png  runs/tiny/report.txt\n" in out
     assert Path("tiny.png").read_bytes().startswith(b"\x89PNG")
     assert Path("runs/tiny/slow-1/metrics.jsonl").exists()
     assert call("compare", "tiny.yaml", "rounds=2", "--metric", "accuracy") == 0

@@ -49,6 +49,8 @@ def files(root):
     for file in system.find(path):
         name = re.sub(r"\.[0-9a-f]{8}\.unused", ".unused", file.removeprefix(path))
         content = system.cat_file(file) if name.endswith((".safetensors", ".yaml", ".txt", ".csv")) else b""
+        if name.endswith("report.txt"):  # after the verdict, it has wall times
+            content = content.partition(b"\n")[0]
         if name.endswith("metrics.jsonl"):
             content = str([json.loads(line)["loss"] for line in system.cat_file(file).splitlines()]).encode()
         if not name.endswith(("/lock", "/owner.json")):  # a sweep has one or the other

@@ -173,7 +173,13 @@ def ran(monkeypatch, tmp_path, blank_figures):
 
 def test_what_was_found_lies_beside_what_was_tried(ran):
     found, folder = ran
-    assert sorted(path.name for path in folder.iterdir()) == ["progress.json", *FILES, "tried"]
+    assert sorted(path.name for path in folder.iterdir()) == [
+        "progress.json",
+        *FILES,
+        "report.json",
+        "report.txt",
+        "tried",
+    ]
     pd.testing.assert_frame_equal(pd.read_csv(folder / "regimes.csv"), found.table())
     text = (folder / "regimes.txt").read_text()
     assert found.printed().text() in text
