@@ -7,6 +7,7 @@ from importlib.util import resolve_name
 from pathlib import Path
 
 from raysim import spec
+from raysim.core import warning_categories
 from raysim.core.traits import TRAITS
 
 ROOT = Path(__file__).parent.parent
@@ -244,3 +245,105 @@ def test_traits_that_users_may_have_as_fields_are_not_read_as_attributes():
     for path in SOURCES:
         read = {node.attr for node in ast.walk(tree(path)) if isinstance(node, ast.Attribute)}
         assert read & TRAITS <= {"predict"}, path  # results have a method of this name too
+
+
+# ---- messages have types, so that neither users nor raysim depend on their wording -----------------------------------
+
+
+def warnings_without_category(root):
+    """Yield the line of each use of ``warnings.warn`` or ``Warned`` that names no category of raysim."""
+    known = {*vars(warning_categories), "OldName", "TableWarning", "category"}
+    named = set()
+    for node in ast.walk(root):  # a call comes before its function
+        match node:
+            case ast.Call(func=ast.Name("Warned"), args=[text], keywords=[]) if not isinstance(
+                text, ast.Starred
+            ):
+                yield node.lineno
+            case ast.Call(args=[_, ast.Name(name), *_] | [ast.Call(func=ast.Name(name))]) if name in known:
+                named.add(node.func)
+            case ast.Attribute(ast.Name("warnings"), "warn" | "warn_explicit") if node not in named:
+                yield node.lineno
+            case ast.ImportFrom("warnings"):
+                yield node.lineno
+
+
+def test_every_warning_names_a_category():
+    offenders = [(module(path), line) for path in SOURCES for line in warnings_without_category(tree(path))]
+    assert not offenders
+
+
+def test_each_way_to_warn_without_a_category_is_found():
+    for code in (
+        "warnings.warn(text, stacklevel=2)",
+        "warnings.warn(text, UserWarning)",
+        "open_loggers(warnings.warn)",
+        "from warnings import warn",
+        "tell(Warned(text))",
+    ):
+        assert list(warnings_without_category(ast.parse(code))) == [1], code
+
+
+SEARCHES = re.compile(
+    r"(starts|ends)with|r?(partition|split|find)|search|(full)?match|compile|filterwarnings"
+)
+NO_MESSAGES = set()
+"""Phrases that raysim both writes and searches for, by the file that searches."""
+
+
+def strings_in(root):
+    return [node for node in ast.walk(root) if isinstance(node, ast.Constant) and isinstance(node.value, str)]
+
+
+def searched_strings(root):
+    """Yield the strings that a file looks for in texts, directly or through one of its constants."""
+    constants = {
+        ast.unparse(node.targets[0]): node.value for node in root.body if isinstance(node, ast.Assign)
+    }
+    for node in ast.walk(root):
+        match node:
+            case ast.Compare(ops=[ast.In() | ast.NotIn()]):
+                patterns = [node.left]
+            case ast.Call(func=ast.Attribute(attr=method)) if SEARCHES.fullmatch(method):
+                patterns = [*node.args, *(keyword.value for keyword in node.keywords)]
+            case _:
+                continue
+        for pattern in patterns:
+            yield from strings_in(constants.get(getattr(pattern, "id", ""), pattern))
+
+
+def searches_for_own_words(roots):
+    """Yield file and phrase wherever code looks for words that one of these files writes.
+
+    Errors of torch, Ray and other libraries often differ only in their texts, so searching those is allowed.
+    """
+    searched = {name: set(searched_strings(root)) for name, root in roots.items()}
+    written = []
+    for name, root in roots.items():
+        docstrings = {node.value for node in ast.walk(root) if isinstance(node, ast.Expr)}
+        written += [node.value for node in set(strings_in(root)) - docstrings - searched[name]]
+    all_text = "\n".join(written)
+    for name, nodes in searched.items():
+        for node in nodes:
+            phrase = max(re.findall(r"[A-Za-z ]*", node.value), key=len)
+            is_header = node.value.startswith("#")  # comments in stored YAML are a format
+            if " " in phrase and len(phrase) > 3 and phrase.strip() and phrase in all_text and not is_header:
+                yield name, phrase
+
+
+def test_no_code_searches_raysims_own_messages():
+    found = set(searches_for_own_words({name: tree(path) for name, path in MODULES.items()}))
+    assert sorted(found - NO_MESSAGES) == []
+
+
+def test_each_way_to_search_a_message_is_found():
+    writer = ast.parse("raise ConfigError(f'{name} has no effect. Leave it out.')")
+    for code in (
+        "'has no effect' in str(error)",
+        "reason.endswith('has no effect')",
+        "WORDS = 'has no effect'\nstr(error).partition(WORDS)",
+        "warnings.filterwarnings('ignore', message='.*has no effect')",
+        "re.search('has no effect', text) or 'out of memory' in text",
+    ):
+        found = searches_for_own_words({"writer": writer, "reader": ast.parse(code)})
+        assert list(found) == [("reader", "has no effect")], code

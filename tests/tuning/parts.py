@@ -110,6 +110,15 @@ class Wary(Brittle):
 
 
 @dataclass(frozen=True)
+class Leaky(Brittle):
+    """The same, and it gives a warning of one of raysim's categories in every step."""
+
+    def update(self, x_CP, grad_CP, state, lr):
+        warnings.warn("it leaks", rs.PrivacyWarning, stacklevel=1)
+        super().update(x_CP, grad_CP, state, lr)
+
+
+@dataclass(frozen=True)
 class Counting(Brittle):
     """The same, and it leaves a line in a file for every run that starts.
 
