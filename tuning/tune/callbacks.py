@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raysim.core.warning_categories import WarningRecord
 import contextlib
 import json
 import re
@@ -148,9 +149,9 @@ class Sink:
         """Add evaluations of a trial, and show its warnings and notes."""
         for entry in json.loads(result.get("warnings", "[]")):
             if isinstance(entry, str):  # a result that an earlier release stored
-                report_warning(WarningRecord(entry))
+                self._warn(WarningRecord(entry))
             else:
-                report_warning(WarningRecord(*entry))
+                self._warn(WarningRecord(*entry))
         for text in json.loads(result.get("notes", "[]")):
             notify(text)
         if members := members_of(self._point(trial)):
@@ -181,7 +182,7 @@ class Sink:
                 f"The scheduler gets no value of {self.definition.block.metric} before a trial's last round, "
                 "so it cannot act. Lower evaluate_every or evaluation.every."
             )
-            report_warning(WarningRecord.of(text, UnusedFieldWarning))
+            self._warn(WarningRecord.of(text, UnusedFieldWarning))
         history = json.loads(result["history"])
         values = history[-1][1]
         number = self._number(trial)
@@ -236,6 +237,12 @@ class Sink:
             number = self._number(trial)
             self._keep(Run(number, seed, values, "failed", rows, self._seconds(trial), error))
         self._close(trial)
+
+    def _warn(self, record: WarningRecord) -> None:
+        try:
+            report_warning(record)
+        except UserWarning as error:  # a filter has made it an error, which Ray Tune would wrap in its own
+            self.supervisor.fail(error)
 
     def _keep(self, *runs: Run) -> None:
         # With more seeds the scheduler may stop a configuration; its stopped runs then replace finished ones.
