@@ -287,7 +287,22 @@ def test_each_way_to_warn_without_a_category_is_found():
 SEARCHES = re.compile(
     r"(starts|ends)with|r?(partition|split|find)|search|(full)?match|compile|filterwarnings"
 )
-NO_MESSAGES = set()
+ALLOWED_SEARCHES = {
+    # Keys of dictionaries, and marks in stored files.
+    ("raysim.core.common.plain_values", "plain values"),
+    ("raysim.core.server", "personal layers"),
+    ("raysim.proposal.tables", "with missing values"),
+    ("raysim.report.columns", "gradient noise scale"),
+    ("raysim.report.columns", "times the length of an example"),
+    ("raysim.user_code.header", "exists in Python only"),
+    ("tuning.earlier.released_fields", "in Python only"),
+    ("tuning.sweep_folder", "Not complete"),
+    # These are torch's words, which raysim repeats.
+    ("raysim.engine.forms.agreement", "batching rule"),
+    # The editor marks the line of the field that an error names. Errors of users' parts have only their text.
+    ("raysim.web.queue.mistake_lines", "The experiment"),
+    ("raysim.web.queue.mistake_lines", "has no field"),
+}
 """Phrases that raysim both writes and searches for, by the file that searches."""
 
 
@@ -313,7 +328,7 @@ def searched_strings(root):
 
 
 def searches_for_own_words(roots):
-    """Yield file and phrase wherever code looks for words that one of these files writes.
+    """Yield file and phrase wherever code looks for two or more words that one of these files writes.
 
     Errors of torch, Ray and other libraries often differ only in their texts, so searching those is allowed.
     """
@@ -325,15 +340,15 @@ def searches_for_own_words(roots):
     all_text = "\n".join(written)
     for name, nodes in searched.items():
         for node in nodes:
-            phrase = max(re.findall(r"[A-Za-z ]*", node.value), key=len)
+            phrase = max(re.findall(r"[A-Za-z ]*", node.value), key=len).strip()
             is_header = node.value.startswith("#")  # comments in stored YAML are a format
-            if " " in phrase and len(phrase) > 3 and phrase.strip() and phrase in all_text and not is_header:
+            if " " in phrase and phrase in all_text and not is_header:
                 yield name, phrase
 
 
 def test_no_code_searches_raysims_own_messages():
     found = set(searches_for_own_words({name: tree(path) for name, path in MODULES.items()}))
-    assert sorted(found - NO_MESSAGES) == []
+    assert not found - ALLOWED_SEARCHES
 
 
 def test_each_way_to_search_a_message_is_found():
