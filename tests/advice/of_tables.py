@@ -45,9 +45,9 @@ USELESS = {
     "it identifies rows": lambda: table(with_b(*(f"w{i}" for i in range(N)))),
     "a different integer in every row": lambda: table(with_b(*range(N))),
     "like a DataFrame's index": lambda: Table(saved(ROWS, index=True), "y"),
-    "has no value in any row": lambda: table(with_b(None)),
+    "Or list the other columns": lambda: table(with_b(None)),
     "is a date or time": lambda: table(with_b("2025-01-02")),
-    "are neither numbers nor words": lambda: Table(with_b([1]), "y"),
+    "Or leave it out of Table.features": lambda: Table(with_b([1]), "y"),
     "neither text nor 64-bit numbers": lambda: Table(with_b(10**30), "y"),
     "Name fewer columns": lambda: table(with_b(1, None).assign(c=with_b(None, 1).b), missing="drop"),
 }
@@ -128,7 +128,7 @@ def _():
     same(advised(table(with_b("train"), test="b", features=["a"]), test=0.2), PLAIN)
 
 
-@follows("to leave such rows out", "is too large for single precision")
+@follows("to leave such rows out", "Or leave it empty")
 def _():
     said(table(with_b(1, 2, first=[1e300])))
     rows = with_b(1, 2, first=[None])
