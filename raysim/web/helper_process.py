@@ -18,6 +18,8 @@ from typing import Any
 from raysim.core.plugin import ConfigError
 
 LARGEST_ANSWER = 64 << 20  # bytes
+_START = f"import sys; sys.path[:] = sys.argv[1:]; from {__name__} import answer_calls; answer_calls()"
+"""With ``python -m``, the helper would import from the current folder, which may be a study from someone else."""
 
 
 class HelperProcess:
@@ -60,7 +62,7 @@ class HelperProcess:
     async def _exchange(self, request: bytes) -> bytes:
         if self._process is None:
             self._process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", __name__),
+                *(sys.executable, "-c", _START, *sys.path),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 limit=LARGEST_ANSWER,
@@ -96,7 +98,3 @@ def answer_calls() -> None:
             error = str(raised) if isinstance(raised, ValueError) else f"{type(raised).__name__}: {raised}"
         answers.write(json.dumps([result, error]) + "\n")
         answers.flush()
-
-
-if __name__ == "__main__":
-    answer_calls()
