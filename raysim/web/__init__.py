@@ -4,6 +4,7 @@ page_server.py      starts and stops the server
 access.py           checks of every request: host, origin, token, size
 site.py             what all routes share
 run_routes.py       the table, live, and curves; index/ keeps the runs in memory
+job_routes.py       the reports of studies, sweeps and regimes, which assets/job.js draws
 picture_routes.py   figures and tables, drawn by picture_calls.py in another process
 queue/              runs that are started from the page
 cluster_routes.py   jobs and nodes of a Ray cluster, through dashboard.py and cluster_calls.py

@@ -15,7 +15,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from raysim.core.plugin import ConfigError
-from raysim.web import access, cluster_routes, picture_routes, run_routes
+from raysim.web import access, cluster_routes, job_routes, picture_routes, run_routes
 from raysim.web.index.run_index import RunIndex
 from raysim.web.queue import queue_routes
 from raysim.web.queue.run_queue import RunQueue
@@ -140,6 +140,7 @@ def application(site: Site) -> web.Application:
     app.on_response_prepare.append(access.add_headers)
     app.cleanup_ctx.append(cluster_routes.connect)
     app.cleanup_ctx.append(picture_routes.draw)
+    app.cleanup_ctx.append(job_routes.provide_helper)
     app.on_cleanup.append(queue_routes.close)
     app.add_routes(
         [
@@ -148,6 +149,7 @@ def application(site: Site) -> web.Application:
             web.post("/login", access.login),
             web.static("/assets", ASSETS),
             *run_routes.ROUTES,
+            *job_routes.ROUTES,
             *picture_routes.ROUTES,
             *queue_routes.ROUTES,
             *cluster_routes.ROUTES,

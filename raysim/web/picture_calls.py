@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
 from raysim.stored.storage import is_url
+from raysim.web.root_paths import inside, require_links_inside, resolve_root
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -84,6 +85,22 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
     printed = table.table_with_units(table.summary_table(runs, outline).head(most), outline)
     lines = [outline.choice(runs), *verdict.Verdict(runs, outline).sentences()]
     return {"table": [printed.columns, *printed.rows], "text": "\n".join(filter(None, lines))}
+
+
+def job_report(served: str, path: str) -> str:
+    """Return the current report of a job below the served folder as JSON, which is null if there is none yet.
+
+    Raises:
+        ConfigError: the job cannot be read, or not without leaving the served folder.
+    """
+    from raysim.job_folder import find_report
+
+    root = resolve_root(served)
+    place = inside(root, path)
+    if isinstance(root, Path):
+        require_links_inside(root, path)
+    report = find_report(place)
+    return report.to_json() if report else "null"
 
 
 def _sweep(kind: str, folder: Path) -> Figure:

@@ -22,7 +22,7 @@ from raysim.spec.yaml_text import read_yaml
 from raysim.stored.storage import Storage
 from raysim.web import picture_calls
 from raysim.web.helper_process import HelperProcess
-from raysim.web.index.folder_scan import Scan
+from raysim.web.index.folder_scan import SWEEP, Scan
 from raysim.web.root_paths import inside
 from raysim.web.site import SITE
 
@@ -47,7 +47,7 @@ ALLOWED = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; sandbox
 """Content security policy of an SVG: only its own content, and no scripts."""
 
 EXPERIMENT, CLIENTS, COHORTS = "experiment.yaml", "clients.parquet", "cohorts.parquet"
-SWEEP, PROBE = ("sweep.yaml", "trials.jsonl"), ("regimes.csv", "regimes.json", "regimes.png")
+PROBE = ("regimes.csv", "regimes.json", "regimes.png")
 
 Stamps = dict[str, Any]
 """A value for each file that changes whenever the file does."""
@@ -127,9 +127,14 @@ def _tree(content: bytes) -> dict[str, Any]:
 
 
 class Drawings:
-    """Calls functions of ``picture_calls.py`` in a helper process, one at a time, and caches their results."""
+    """Calls functions of ``picture_calls.py`` in a helper process, one at a time, and caches their results.
 
-    def __init__(self) -> None:
+    Args:
+        seconds: time limit for a call; by default that of a figure.
+    """
+
+    def __init__(self, seconds: float | None = None) -> None:
+        self._seconds = seconds
         self.process = HelperProcess()
         self._free = asyncio.Lock()
         self._kept: dict[str, tuple[Stamps, float, str, str]] = {}  # most recent last
@@ -165,8 +170,9 @@ class Drawings:
     async def _call(self, function: Callable[..., Any], arguments: tuple[Any, ...]) -> tuple[float, str, str]:
         """Return the cache expiry time, and the result as JSON or an error."""
         name = f"{function.__module__}:{function.__name__}"
+        seconds = self._seconds or PATIENCE
         try:
-            return math.inf, json.dumps(await self.process.call(name, *arguments, seconds=PATIENCE)), ""
+            return math.inf, json.dumps(await self.process.call(name, *arguments, seconds=seconds)), ""
         except ConfigError as error:
             return time.monotonic() + REFUSED, "", str(error)
 
@@ -202,7 +208,7 @@ async def show_picture(request: web.Request) -> web.Response:
         content = await asyncio.to_thread(request.app[SITE].index.scan.read, path, "regimes.png")
         return web.Response(body=content, content_type="image/png")
     metric = request.query.get("metric", "loss") if kind == "clients" else ""
-    text = await _ask_helper(request, available[kind], picture_calls.draw, kind, str(place), metric)
+    text = await ask_helper(request, available[kind], picture_calls.draw, kind, str(place), metric)
     return web.Response(text=text, content_type="image/svg+xml", headers={"Content-Security-Policy": ALLOWED})
 
 
@@ -211,7 +217,7 @@ async def show_table(request: web.Request) -> web.Response:
     path, place, available = await _folder(request)
     read = request.app[SITE].index.scan.read
     if "sweep" in available:
-        table = await _ask_helper(request, available["sweep"], picture_calls.sweep_table, str(place), ROWS)
+        table = await ask_helper(request, available["sweep"], picture_calls.sweep_table, str(place), ROWS)
         best = await asyncio.to_thread(read, path, "best.yaml")
         return web.json_response({"kind": "sweep", **table, "best": best.decode(errors="replace") or None})
     if "regimes" in available:
@@ -238,12 +244,17 @@ async def _folder(request: web.Request) -> tuple[str, Path | str, dict[str, Stam
         raise web.HTTPBadRequest(text=str(error)) from None
 
 
-async def _ask_helper(
-    request: web.Request, files: Stamps, function: Callable[..., Any], *arguments: Any
+async def ask_helper(
+    request: web.Request,
+    files: Stamps,
+    function: Callable[..., Any],
+    *arguments: Any,
+    helper: web.AppKey[Drawings] = DRAWINGS,
 ) -> Any:
+    """Return the result of ``Drawings.ask``, or answer the request with its error."""
     wanted = lambda: request.transport is not None and not request.transport.is_closing()
     try:
-        return await request.app[DRAWINGS].ask(function, *arguments, files=files, wanted=wanted)
+        return await request.app[helper].ask(function, *arguments, files=files, wanted=wanted)
     except ConfigError as error:
         raise web.HTTPUnprocessableEntity(text=str(error)) from None
 

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from raysim.core.plugin import ConfigError
-from raysim.web import picture_calls, picture_routes
+from raysim.web import job_routes, picture_calls, picture_routes
 from raysim.web.index.run_index import RunIndex
 from raysim.web.root_paths import inside, resolve_root
 from raysim.web.run_routes import News
@@ -68,13 +68,14 @@ def page(site: Site) -> str:
     """
     index = site.index
     index.look()
-    if not index.entries:
+    if not index.entries and not index.jobs.facts:
         raise ConfigError(f"There are no runs in {site.name}.")
     style = "".join((ASSETS / name).read_text(encoding="utf-8") for name in ("vendor/uplot.css", "style.css"))
     collections = {e.home: e.kind for e in index.entries.values() if e.kind in ("regimes", "trial")}
     content = {
         "messages": list(_messages(site)),
         "columns": _columns(index),
+        "jobs": {path: _job(site, path) for path in index.jobs.facts},
         "pictures": {
             path: _or_error(lambda path=path: list(_pictures(site, path)), []) for path in collections
         },
@@ -122,6 +123,14 @@ def _or_error(make: Callable[[], Any], otherwise: Any) -> Any:
         return make()
     except ConfigError as error:
         return otherwise | {"text": str(error)} if isinstance(otherwise, dict) else otherwise
+
+
+def _job(site: Site, path: str) -> dict[str, Any]:
+    """A job's current report, or else the stored one with the error."""
+    try:
+        return {"report": json.loads(picture_calls.job_report(str(site.root), path))}
+    except Exception as error:  # as on a server, a damaged job does not affect the others
+        return {"report": json.loads(job_routes.read_stored(site, path)), "error": str(error)}
 
 
 def _pictures(site: Site, path: str) -> Iterator[dict[str, str]]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import os
 import re
 from pathlib import Path
 
@@ -48,6 +50,30 @@ def inside(root: Path | str, path: str) -> Path | str:
     elif "::" in path or (protocol in ("http", "https") and re.search(r"[%?#\\]", path)):
         raise _path_error(path, "has characters with a special meaning in URLs")
     return f"{root}/{path}"
+
+
+def require_links_inside(root: Path, path: str) -> None:
+    """Check a folder before it is given to a reader that follows symbolic links.
+
+    Raises:
+        ConfigError: a link in it leads out of the served folder.
+    """
+    waiting = [_resolve_below(root, path)]
+    seen = set()
+    while waiting:
+        folder = waiting.pop()
+        if folder in seen:
+            continue
+        seen.add(folder)
+        with (
+            contextlib.suppress(OSError),
+            os.scandir(folder) as entries,
+        ):  # a file, or removed in the meantime
+            for entry in entries:
+                if entry.is_symlink():
+                    waiting.append(_resolve_below(root, os.path.relpath(entry, root)))
+                elif entry.is_dir():
+                    waiting.append(Path(entry))
 
 
 def _resolve_below(root: Path, path: str) -> Path:

@@ -73,7 +73,7 @@ class News:
         self.site = site
         self._sent: dict[str, Any] = {}
         self._metrics: set[str] = set()
-        self._folders: dict[str, dict[str, Any]] = {}
+        self._by_path: dict[str, dict[str, dict[str, Any]]] = {}
 
     def after(self, number: int) -> tuple[dict[str, Any], int]:
         """Return the changes since a number, {} if there are none, and the next number."""
@@ -93,10 +93,12 @@ class News:
             names |= {"loss", "accuracy"}  # for the cluster's jobs
             message |= {} if number else {"all": True}  # the browser's runs are from another index
         self._sent = facts
-        before, self._folders = self._folders, index.folders
-        now = {path: {} for path in before} | self._folders
-        if folders := {path: new for path, new in now.items() if before.get(path, {}) != new}:
-            message["folders"] = folders
+        for name, current in {"folders": index.folders, "jobs": index.jobs.facts}.items():
+            before = self._by_path.get(name, {})
+            self._by_path[name] = current
+            now = {path: {} for path in before} | current
+            if changes := {path: new for path, new in now.items() if before.get(path, {}) != new}:
+                message[name] = changes
         if entries:
             message["rows"] = [entry.row(base) for entry in entries]
         if new := names - self._metrics:

@@ -20,6 +20,8 @@ ALL = [
     ("GET", "/api/events"),
     ("GET", "/api/experiment?path=run"),
     ("GET", "/api/picture?path=run&kind=partition"),
+    ("GET", "/api/report/stored?path=run"),
+    ("GET", "/api/report/current?path=run"),
     ("GET", "/api/cluster"),
     ("POST", "/api/curves"),
     ("POST", "/api/experiment/start"),

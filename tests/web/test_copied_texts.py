@@ -39,7 +39,7 @@ def test_the_commands_that_repeat_trials(tmp_path, served, blank_figures):
     }
     tuning.sweep(BASE, spaces, folder=tmp_path / "s")
     page = served("#folder=s").page
-    page.get_by_text("16 runs").wait_for()
+    page.get_by_text("16 runs", exact=True).wait_for()
     page.get_by_label("tick all of this page").check()
     lines = copied(page, "run them again").splitlines()
     found = set()

@@ -342,3 +342,18 @@ def test_a_language_model_is_drawn_against_tokens_without_its_start(tmp_path, se
         page.locator("select[name=against]").select_option(axis)
         until(page, lambda title=title: title in saved(page, "svg"))
     assert 3.8 < max(map(float, re.findall(r'text-anchor="end"[^>]*>([\d.]+)<', saved(page, "svg")))) < 4.2
+
+
+def test_a_chart_is_drawn_if_it_left_the_window_and_came_back_at_once(tmp_path, served):
+    """A busy browser reports both changes in one call, as after a screenshot of the whole page."""
+    MadeRun(tmp_path / "a").add(falling(5)).end()
+    page = served().page
+    page.add_init_script("""
+      window.IntersectionObserver = class extends IntersectionObserver {
+        constructor(callback, options) {
+          super((entries) => callback([{isIntersecting: false}, ...entries]), options);
+        }
+      };
+    """)
+    page.reload()
+    page.locator(".plot canvas").first.wait_for()

@@ -317,6 +317,7 @@ def test_an_idle_index_scans_for_less_than_a_twentieth_of_the_time(tmp_path, mon
     MadeRun(tmp_path / "a").add(falling(3))
     index = RunIndex(tmp_path)
     index.scan.pause = 0.0  # as with thousands of runs
+    monkeypatch.setattr(index, "_follow_jobs", lambda: None)  # its pauses are not those of the scan
     turns = []
     monkeypatch.setattr(
         index._end, "wait", lambda pause: turns.append((index._took, pause)) or len(turns) == 3

@@ -1,9 +1,13 @@
 // The view is stored in the URL after the #, so it can be shared.
 
-import {settled} from "./view.js";
+import {html, settled} from "./view.js";
 
 const DEFAULTS = {
   tab: "runs", // or "start", "cluster"
+  job: "", // path of the job whose page is open
+  search: "", // the variant whose trials that page shows
+  unfold: false, // list the runs of the jobs too
+  only: [], // paths of the runs behind a cell of a job's table
   filter: "",
   folder: "", // to show; "" for all
   metric: "", // "" for accuracy if measured, else loss
@@ -30,12 +34,17 @@ export const view = {...DEFAULTS, ...read()};
 export function show(changes, step = false) {
   Object.assign(view, changes);
   for (const listener of listeners) listener();
-  if (step) history.pushState(null, "", `#${written()}`);
+  if (step) history.pushState(null, "", `#${written(view)}`);
   else keep();
 }
 
 // Browsers reject frequent changes of the URL, as when a slider moves.
-const keep = settled(() => history.replaceState(null, "", `#${written()}`), 200);
+const keep = settled(() => history.replaceState(null, "", `#${written(view)}`), 200);
+
+/** A link to another view, in which everything but `to` has its default. */
+export function Link({to, title, children}) {
+  return html`<a href=${`#${written(to)}`} title=${title} onClick=${() => setTimeout(() => scrollTo(0, 0))}>${children}</a>`;
+}
 
 export function onView(listener) {
   listeners.add(listener);
@@ -58,9 +67,9 @@ function read() {
   return found;
 }
 
-function written() {
+function written(values) {
   const query = new URLSearchParams();
-  for (const [name, value] of Object.entries(view)) {
+  for (const [name, value] of Object.entries(values)) {
     if (Array.isArray(value)) value.forEach((entry) => query.append(name, entry));
     else if (value !== DEFAULTS[name]) query.set(name, value === true ? "1" : value);
   }

@@ -18,7 +18,7 @@ export function axisOf(metric, values) {
   let largest = 0;
   for (const some of values) for (const value of some) largest = Math.max(largest, Math.abs(value));
   const unit = unitOf(metric, largest);
-  return {divisor: unit.divisor, title: unit.name ? `${metric.label}, ${unit.name}` : metric.label};
+  return {divisor: unit.divisor, names: metric.ticks ?? [], title: unit.name ? `${metric.label}, ${unit.name}` : metric.label};
 }
 
 /** The range of an axis, with a margin unless it is logarithmic. */
@@ -44,6 +44,13 @@ function rangeOfLoss(values) {
   return later.some((some) => some.length > 2) && cut[1] - cut[0] < (whole[1] - whole[0]) / 2 ? cut : whole;
 }
 
+/** The range of an axis that may have categories or limits. Values beyond a limit do not widen the margins. */
+function rangeWithin(values, log, {ticks, limits: [low, high] = []}) {
+  if (ticks?.length) return [-0.5, ticks.length - 0.5];
+  const clamp = (value) => Math.min(Math.max(value, low ?? -Infinity), high ?? Infinity);
+  return range(values.map((some) => some.map(clamp)), log);
+}
+
 /** Draws curves into an element until `destroy`. */
 export class Chart {
   /**
@@ -67,8 +74,8 @@ export class Chart {
   /**
    * Draw curves.
    *
-   * @param curves from `lines.js`.
-   * @param x, y metrics of the axes, `{label, units, loss}`.
+   * @param curves from `lines.js` or `job_figures.js`. With `scatter`, points are not joined, and have bars for a band.
+   * @param x, y metrics of the axes, `{label, units, loss}`, optionally with `limits` and the `ticks` of categories.
    * @param logs whether each axis is logarithmic.
    */
   draw(curves, x, y, logs) {
@@ -86,8 +93,10 @@ export class Chart {
     }));
     this.axes = axes;
     const ys = this.curves.flatMap((c) => [c.ys, ...(c.raw ? [c.raw] : []), ...(c.band ? [c.band.low, c.band.high] : [])]);
-    this.full = [range(this.curves.map((c) => c.xs), logs[0]), y.loss && !logs[1] ? rangeOfLoss(ys) : range(ys, logs[1])];
-    const shape = JSON.stringify([isDark(), logs, axes, this.curves.map((c) => [c.id, c.colour, c.dash, !!c.raw])]);
+    const across = rangeWithin(this.curves.map((c) => c.xs), logs[0], x);
+    const up = y.loss && !logs[1] ? rangeOfLoss(ys) : rangeWithin(ys, logs[1], y);
+    this.full = [across, up];
+    const shape = JSON.stringify([isDark(), logs, axes, this.curves.map((c) => [c.id, c.colour, c.dash, c.scatter, !!c.raw])]);
     if (this.plot && shape === this.shape) {
       this.plot.setData(this.data(), false); // the same lines with new points
       this.fit();
@@ -114,8 +123,9 @@ export class Chart {
     const axis = (i) => ({
       ...{stroke: ink, font, labelFont: font, label: this.axes[i].title, labelSize: 1.5 * letter, size: (i ? 4 : 2.2) * letter},
       ...{grid: {stroke: grid, width: 1}, ticks: {show: false}},
-      values: (_, splits) => (this.ticks[i ? "y" : "x"] = {splits, texts: splits.map(tick)}).texts,
+      values: (_, splits) => (this.ticks[i ? "y" : "x"] = {splits, texts: splits.map((at) => this.axes[i].names[at] ?? tick(at))}).texts,
       ...(logs[i] ? ofLogs : {}),
+      ...(this.axes[i].names.length ? {splits: () => [...this.axes[i].names.keys()]} : {}),
     });
     const ofLogs = {splits: (_, __, low, high) => rounded(low, high), filter: (_, splits) => splits};
     const scale = (i) => ({time: false, distr: logs[i] ? 3 : 1, auto: false, range: () => this.window?.[i] ?? this.full[i]});
@@ -135,7 +145,7 @@ export class Chart {
 
   series(curve, alpha) {
     return {
-      ...{id: curve.id, paths, alpha, width: THIN, dash: curve.dash, points: {show: false}},
+      ...{id: curve.id, paths: curve.scatter ? () => null : paths, alpha, width: THIN, pxAlign: 0, dash: curve.dash, points: {show: false}},
       facets: [{scale: "x", auto: false}, {scale: "y", auto: false}],
       stroke: () => this.ink(curve),
     };
@@ -183,18 +193,24 @@ export class Chart {
 
   // ---- marks that uPlot does not draw ----
 
-  bands() {
+  /** Draw within the axes, and within a margin of some pixels around them. */
+  clip(margin) {
     const {ctx, bbox} = this.plot;
     ctx.save();
     ctx.beginPath();
-    ctx.rect(bbox.left, bbox.top, bbox.width, bbox.height);
+    ctx.rect(bbox.left - margin, bbox.top - margin, bbox.width + 2 * margin, bbox.height + 2 * margin);
     ctx.clip();
-    for (const {band, xs, colour} of this.curves) {
-      if (!band) continue;
+    return ctx;
+  }
+
+  bands() {
+    const ctx = this.clip(0);
+    for (const {band, xs, colour, scatter} of this.curves) {
+      if (!band || scatter) continue;
       ctx.beginPath();
       xs.forEach((x, i) => ctx.lineTo(...this.place(x, band.low[i])));
       for (let i = xs.length - 1; i >= 0; i--) ctx.lineTo(...this.place(xs[i], band.high[i]));
-      ctx.fillStyle = `${colour}30`;
+      ctx.fillStyle = colour + (this.curves.length > 3 ? "1a" : "30"); // many overlapping bands would hide the lines
       ctx.fill();
     }
     ctx.restore();
@@ -202,20 +218,20 @@ export class Chart {
 
   /** The points of short lines, and a cross where a run diverged. */
   points() {
-    const {ctx} = this.plot;
     const r = 3 * devicePixelRatio;
+    const ctx = this.clip(2 * r);
+    ctx.setLineDash([]);
     for (const curve of this.curves) {
       ctx.fillStyle = ctx.strokeStyle = this.ink(curve);
-      for (const i of marked(curve)) {
-        ctx.beginPath();
-        ctx.arc(...this.place(curve.xs[i], curve.ys[i]), r, 0, 2 * Math.PI);
-        ctx.fill();
-      }
+      for (const i of marked(curve)) ctx.fill(new Path2D(symbol(curve, ...this.place(curve.xs[i], curve.ys[i]), r)));
+      ctx.lineWidth = devicePixelRatio;
+      ctx.stroke(new Path2D(bars(curve, (x, y) => this.place(x, y))));
       if (!curve.lost) continue;
       const [x, y] = this.place(curve.xs.at(-1), curve.ys.at(-1));
       ctx.lineWidth = 2 * devicePixelRatio;
       ctx.stroke(new Path2D(cross(x, y, 2 * r)));
     }
+    ctx.restore();
   }
 
   place(x, y) {
@@ -235,10 +251,11 @@ export class Chart {
     let best = null;
     const at = this.plot.posToVal(x, "x");
     for (const curve of this.curves) {
-      const i = closest(curve.xs, at);
-      const [dx, dy] = [this.plot.valToPos(curve.xs[i], "x") - x, this.plot.valToPos(curve.ys[i], "y") - y];
-      const far = Math.hypot(dx / 4, dy); // the points of a line may be far apart horizontally
-      if (far < NEAR && (!best || far < best.far)) best = {curve, i, far, x: x + dx, y: y + dy};
+      for (const i of curve.scatter ? curve.xs.keys() : [closest(curve.xs, at)]) {
+        const [dx, dy] = [this.plot.valToPos(curve.xs[i], "x") - x, this.plot.valToPos(curve.ys[i], "y") - y];
+        const far = Math.hypot(dx / 4, dy); // the points of a line may be far apart horizontally
+        if (far < NEAR && (!best || far < best.far)) best = {curve, i, far, x: x + dx, y: y + dy};
+      }
     }
     return best;
   }
@@ -254,8 +271,20 @@ export class Chart {
   }
 }
 
-/** The points to mark: all if there are few. */
-export const marked = ({xs}) => (xs.length <= MARKED ? xs.map((_, i) => i) : []);
+/** The points to mark: all if there are few, if no line joins them, or if each is a trial. */
+export const marked = ({xs, scatter, trials}) => (scatter || trials || xs.length <= MARKED ? xs.map((_, i) => i) : []);
+
+/** A point as an SVG path: a dot, or a larger diamond if it is chosen. */
+export function symbol({chosen}, x, y, r = 3) {
+  const d = 2.5 * r;
+  if (chosen) return `M${x - d} ${y}l${d} ${-d}l${d} ${d}l${-d} ${d}z`;
+  return `M${x - r} ${y}a${r} ${r} 0 1 0 ${2 * r} 0a${r} ${r} 0 1 0 ${-2 * r} 0`;
+}
+
+/** The error bars of scattered points as an SVG path; `place` converts values to pixels. */
+export function bars({xs, band, scatter}, place) {
+  return scatter && band ? xs.map((x, i) => `M${place(x, band.low[i])}L${place(x, band.high[i])}`).join("") : "";
+}
 
 /** A cross as an SVG path. */
 export const cross = (x, y, r) => `M${x - r} ${y - r}L${x + r} ${y + r}M${x - r} ${y + r}L${x + r} ${y - r}`;

@@ -1,14 +1,12 @@
 // Charts of the ticked runs, or of the first ones in the table: one chart for each chosen metric.
 
 import {show, view} from "./address.js";
-import {Chart} from "./chart.js";
+import {Card, Legend} from "./card.js";
 import {fetchCurves} from "./curves.js";
 import {differing} from "./fields.js";
 import {curve, marks} from "./lines.js";
-import {shown} from "./numbers.js";
 import {metric as described} from "./runs.js";
-import {save} from "./save.js";
-import {html, useEffect, useRef, useState} from "./view.js";
+import {html} from "./view.js";
 
 const FIRST = 10; // lines to draw if nothing is ticked
 const MOST = 60; // lines to draw at most
@@ -49,38 +47,19 @@ export function Charts({drawing, names, usual, lit, light}) {
   const wanted = view.charts.filter((name) => names.includes(name));
   const metrics = wanted.length ? wanted : usual.length ? usual : names.slice(0, 1);
   const others = names.filter((name) => !metrics.includes(name) && name !== "round");
+  const lines = drawing.drawn.map((line) => ({...line, ...drawing.looks.get(line.runs[0].path)}));
   return html`
     <section class="charts" aria-label="charts">
       <${Controls} drawing=${drawing} />
-      <${Legend} ...${{drawing, lit, light}} />
+      <${Legend} ...${{lines, lit, light}}>${drawing.of || "first runs of the table; tick runs to choose others"}<//>
       <div class="grid">
-        ${metrics.map((name) => html`<${Card} key=${name} ...${{name, metrics, drawing, lit, light}} />`)}
+        ${metrics.map((name) => html`<${MetricCard} key=${name} ...${{name, metrics, drawing, lit, light}} />`)}
       </div>
       <select aria-label="add a chart" value="" onChange=${(event) => show({charts: [...metrics, event.target.value]})}>
         <option value="">add a chart …</option>
         ${others.map((name) => html`<option value=${name}>${described(name).label}</option>`)}
       </select>
     </section>
-  `;
-}
-
-/** The legend, which includes runs on other pages of the table. */
-function Legend({drawing, lit, light}) {
-  return html`
-    <ul class="legend">
-      ${drawing.drawn.map((line) => {
-        const {colour, dash} = drawing.looks.get(line.runs[0].path);
-        return html`
-          <li key=${line.id} class=${lit === line.id ? "lit" : ""} onMouseEnter=${() => light(line.id)} onMouseLeave=${() => light(null)}>
-            <svg width="24" height="8" aria-hidden="true">
-              <path d="M0 4H24" stroke=${colour} stroke-width="3" stroke-dasharray=${dash.join(" ")} />
-            </svg>
-            ${line.name}
-          </li>
-        `;
-      })}
-      <li class="quiet">${drawing.of || "first runs of the table; tick runs to choose others"}</li>
-    </ul>
   `;
 }
 
@@ -113,66 +92,22 @@ function Controls({drawing}) {
   `;
 }
 
-/** One chart, drawn only while it is visible. */
-function Card({name, metrics, drawing, lit, light}) {
+function MetricCard({name, metrics, drawing, lit, light}) {
   const {drawn, looks, against} = drawing;
-  const [place, chart] = [useRef(), useRef()];
-  const [seen, setSeen] = useState(false);
-  const [count, setCount] = useState(null); // number of lines; null before the first drawing
-  const [near, setNear] = useState(null);
-  const [x, y] = [described(against), described(name)];
+  const x = described(against);
+  const y = described(name);
   const logs = [view.logx, view.logy];
-
-  useEffect(() => {
-    const watch = new IntersectionObserver(([entry]) => setSeen(entry.isIntersecting), {rootMargin: "200px"});
-    watch.observe(place.current);
-    chart.current = new Chart(place.current, light);
-    place.current.addEventListener("near", (event) => setNear(event.detail));
-    return () => {
-      watch.disconnect();
-      chart.current.destroy();
-    };
-  }, []);
-
-  useEffect(() => {
-    if (!seen) return undefined;
-    const timer = setTimeout(() => { // one chart at a time, so that the page stays responsive
-      fetchCurves(drawn.flatMap((line) => line.runs), [...new Set(["round", against, name])]);
-      const curves = drawn.map((line) => curve(line, looks.get(line.runs[0].path), name, against, logs, view.smooth)).filter(Boolean);
-      chart.current.draw(curves, x, y, logs);
-      setCount(curves.length);
-    });
-    return () => clearTimeout(timer);
-  });
-  useEffect(() => chart.current.highlight(lit), [lit]);
-
+  const curves = () => {
+    fetchCurves(drawn.flatMap((line) => line.runs), [...new Set(["round", against, name])]);
+    return drawn.map((line) => curve(line, looks.get(line.runs[0].path), name, against, logs, view.smooth)).filter(Boolean);
+  };
   const remove = () => show({charts: metrics.filter((other) => other !== name)});
   const title = `${y.label} against ${x.label}${view.smooth ? `, smoothed (${view.smooth})` : ""}`;
   return html`
-    <figure class="card">
-      <figcaption>
-        ${y.label}
-        <span class="tools">
-          ${["png", "svg", "csv"].map((kind) => html`
-            <button disabled=${!count} title=${`save as ${kind.toUpperCase()}`}
-              onClick=${() => save(chart.current, title, kind)}>${kind}</button>
-          `)}
-          ${metrics.length > 1 && html`
-            <button title="remove this chart" aria-label=${`remove the chart of ${y.label}`} onClick=${remove}>×</button>
-          `}
-        </span>
-      </figcaption>
-      <div class="plot" ref=${place} role="img" aria-label=${title}></div>
-      ${count === 0 && html`<p class="quiet none">No values to draw${view.logy || view.logx ? " on a logarithmic axis" : ""}.</p>`}
-      <${Near} ...${{near, x, y}} />
-    </figure>
+    <${Card} heading=${y.label} ...${{title, curves, x, y, logs, lit, light}}>
+      ${metrics.length > 1 && html`
+        <button title="remove this chart" aria-label=${`remove the chart of ${y.label}`} onClick=${remove}>×</button>
+      `}
+    <//>
   `;
-}
-
-/** The values below the pointer. */
-function Near({near, x, y}) {
-  if (!near) return html`<p class="near quiet">drag to zoom, double-click to reset</p>`;
-  const {curve: line, i} = near;
-  const [across, up] = [shown(x, line.xs[i] * line.divisors[0]), shown(y, line.ys[i] * line.divisors[1])];
-  return html`<p class="near"><b>${line.name}</b> ${x.label} ${across}, ${y.label} ${up}</p>`;
 }

@@ -5,7 +5,7 @@ import {server} from "./runs.js";
 const above = (path) => path.slice(0, Math.max(0, path.lastIndexOf("/")));
 
 /** Whether a path is a folder or lies below it; "" is the served folder. */
-const isIn = (path, folder) => !folder || path === folder || path.startsWith(`${folder}/`);
+export const isIn = (path, folder) => !folder || path === folder || path.startsWith(`${folder}/`);
 
 /** The label of the variant whose sweep is in a folder, if there is one. */
 export function variantOf(folder) {
@@ -40,6 +40,12 @@ export function runsIn(runs, folder) {
     else here.push(run);
   }
   return {here, tuning};
+}
+
+/** Whether a run belongs to a job below a folder, whose entry is listed in its place. */
+export function isFolded(run, folder) {
+  for (let path = run.folder; path.length > folder.length; path = above(path)) if (server.jobs.has(path)) return true;
+  return false;
 }
 
 const UNRANKED = {rank: undefined, score: undefined};

@@ -8,7 +8,12 @@ import {mean} from "./numbers.js";
 const COLOURS = [
   "#3f90da", "#ffa90e", "#bd1f01", "#009e73", "#832db6", "#a96b59", "#e76300", "#b9ac70", "#717581", "#92dadd",
 ];
-const DASHES = [[], [8, 4], [2, 3], [10, 3, 2, 3], [4, 7], [6, 2, 2, 2, 2, 2]]; // for the 60 lines that a chart may have
+export const DASHES = [[], [8, 4], [2, 3], [10, 3, 2, 3], [4, 7], [6, 2, 2, 2, 2, 2]]; // for the 60 lines that a chart may have
+
+/** A style by the numbers of its colour and its dashes. By default, the dashes change when the colours repeat. */
+export function lookOf(colour, dash = Math.floor(colour / COLOURS.length)) {
+  return {colour: COLOURS.at(colour % COLOURS.length), dash: DASHES.at(dash % DASHES.length)};
+}
 
 /**
  * The styles of lines in charts and table: by the value of a field, or a different one for each.
@@ -29,7 +34,7 @@ export function marks(lines, colour, dash) {
   lines.forEach((line, i) => {
     const c = ofColour ? ofColour(line) : i;
     const d = ofDash ? ofDash(line) : ofColour ? 0 : Math.floor(i / COLOURS.length);
-    const look = {colour: COLOURS[c % COLOURS.length], dash: DASHES[d % DASHES.length]};
+    const look = lookOf(c, d);
     for (const run of line.runs) looks.set(run.path, look);
   });
   return looks;

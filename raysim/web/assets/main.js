@@ -1,13 +1,16 @@
-// The page: the table of runs, details, charts, and the pages for new runs and the cluster.
+// The page: the table of runs, details, charts, and the pages for jobs, new runs and the cluster.
 
 import {onView, show, view} from "./address.js";
+import {get} from "./asking.js";
 import {Charts, drawingOf, usualOf} from "./charts.js";
 import {Cluster} from "./cluster.js";
 import {Compare} from "./compare.js";
 import {onCurves} from "./curves.js";
 import {Details, Folder} from "./details.js";
 import {differing, filter, linesOf} from "./fields.js";
-import {foldersOf, rankedBy, runsIn, titled} from "./folders.js";
+import {foldersOf, isFolded, rankedBy, runsIn, titled} from "./folders.js";
+import {Job} from "./job.js";
+import {Jobs, ROOT, jobsAt} from "./jobs.js";
 import {whole} from "./numbers.js";
 import {follow, metric, runs, server} from "./runs.js";
 import {Start} from "./start.js";
@@ -15,10 +18,21 @@ import {Table, columns, sorted} from "./table.js";
 import {html, isDark, render, settled, useEffect, useState} from "./view.js";
 
 function App() {
+  useKeys();
+  return html`
+    <${Head} />
+    ${view.tab === "start" && !server.report && html`<${Start} cluster=${server.cluster} />`}
+    ${view.tab === "cluster" && server.cluster && html`<${Cluster} />`}
+    ${view.tab === "runs" && view.job && html`<${Job} key=${view.job} path=${view.job === ROOT ? "" : view.job} />`}
+    ${view.tab === "runs" && !view.job && html`<${Runs} />`}
+  `;
+}
+
+function Runs() {
   const [lit, light] = useState(null);
   const all = [...runs.values()].filter((run) => run.kind !== "regimes");
   const folders = foldersOf([...runs.values()]);
-  const {here, tuning} = runsIn(all, view.folder);
+  const {here, tuning, folded} = runsToList(all);
   const {passes, unclear} = filter(view.filter, here);
   const found = here.filter(passes);
   const names = [...new Set(here.flatMap((run) => Object.keys(run.metrics)))].sort();
@@ -32,25 +46,35 @@ function App() {
   const [lines, tickedLines] = [found, tickedRuns].map((some) => sorted(linesOf(some, view.group, view.folder), heads));
   const drawing = drawingOf(tickedRuns.length ? tickedLines : lines, tickedRuns.length, names);
   const open = runs.get(view.run);
-  const collection = collectionOf(view.folder);
-  useKeys();
+  const collection = view.only.length ? 0 : collectionOf(view.folder);
+  const jobs = jobsAt(view.folder);
   return html`
-    <${Head} />
-    ${view.tab === "start" && !server.report && html`<${Start} cluster=${server.cluster} />`}
-    ${view.tab === "cluster" && server.cluster && html`<${Cluster} />`}
-    ${view.tab === "runs" && html`
-      <main>
-        <${Search} ...${{folders, names, chosen, unclear}} found=${found.length} all=${here.length} />
-        ${here.length > 0 && html`<${Table} ...${{lines, lit, light}} columns=${heads} looks=${drawing.looks} />`}
-        ${[...tuning].map(([folder, trials]) => html`<${Tuning} key=${folder} ...${{folder, trials}} />`)}
-        ${!here.length && !collection && html`<${Nothing} />`}
-        ${open && html`<${Details} key=${open.path} run=${open} runs=${groupOf(open, lines)} fields=${differing(besides(open, all))} />`}
-        ${collection > 0 && html`<${Folder} key=${view.folder} path=${view.folder} changed=${collection} />`}
-        ${here.length > 0 && html`<${Charts} ...${{drawing, names, usual, lit, light}} />`}
-        <${Compare} lines=${tickedLines} />
-      </main>
-    `}
+    <main>
+      ${jobs.length > 0 && html`<${Jobs} jobs=${jobs} />`}
+      <${Search} ...${{folders, names, chosen, unclear, folded}} found=${found.length} all=${here.length} />
+      ${here.length > 0 && html`<${Table} ...${{lines, lit, light}} columns=${heads} looks=${drawing.looks} />`}
+      ${[...tuning].map(([folder, trials]) => html`<${Tuning} key=${folder} ...${{folder, trials}} />`)}
+      ${!here.length && !collection && !(jobs.length && server.looked) && html`<${Nothing} />`}
+      ${open && html`<${Details} key=${open.path} run=${open} runs=${groupOf(open, lines)} fields=${differing(besides(open, all))} />`}
+      ${collection > 0 && html`<${Folder} key=${view.folder} path=${view.folder} changed=${collection} />`}
+      ${here.length > 0 && html`<${Charts} ...${{drawing, names, usual, lit, light}} />`}
+      <${Compare} lines=${tickedLines} />
+    </main>
   `;
+}
+
+/**
+ * The runs of the view; see `runsIn`. Those of a job are left out, unless the user searches for them or has chosen them.
+ *
+ * @returns also `folded`, whether there are such runs.
+ */
+function runsToList(all) {
+  if (view.only.length) return {here: view.only.map((path) => runs.get(path)).filter(Boolean), tuning: [], folded: false};
+  const inFolder = runsIn(all, view.folder);
+  const folded = !view.filter && inFolder.here.some((run) => isFolded(run, view.folder));
+  if (view.unfold || !folded) return {...inFolder, folded};
+  const chosen = new Set([...view.ticked, view.run]);
+  return {...runsIn(all.filter((run) => chosen.has(run.path) || !isFolded(run, view.folder)), view.folder), folded};
 }
 
 /** All runs in the same line of the table. */
@@ -80,8 +104,8 @@ function collectionOf(folder) {
 
 function Head() {
   const tab = (name, title) => html`
-    <a href=${`#tab=${name}`} aria-current=${view.tab === name ? "page" : undefined}
-      onClick=${(event) => (event.preventDefault(), show({tab: name}, true))}>${title}</a>
+    <a href=${`#tab=${name}`} aria-current=${view.tab === name && !view.job ? "page" : undefined}
+      onClick=${(event) => (event.preventDefault(), show({tab: name, job: "", search: "", only: []}, true))}>${title}</a>
   `;
   return html`
     <header>
@@ -98,27 +122,35 @@ function Head() {
 
 const search = settled((filter) => show({filter, page: 0}), 150);
 
-function Search({folders, names, chosen, unclear, found, all}) {
-  const choose = (name) => (event) => show({[name]: event.target.value, page: 0});
+function Search({folders, names, chosen, unclear, folded, found, all}) {
+  const choose = (name, more) => (event) => show({[name]: event.target.value, page: 0, ...more});
   return html`
     <form class="search" role="search" onSubmit=${(event) => event.preventDefault()}>
       <input id="filter" type="search" value=${view.filter} onInput=${(event) => search(event.target.value)}
         placeholder="words, or local.optimizer.lr>0.1 ( / )" aria-label="filter runs" />
       <span class=${unclear ? "wrong" : "quiet"} role="status">
-        ${unclear || (found === all ? `${whole(all)} run${all === 1 ? "" : "s"}` : `${found} of ${all} runs`)}
+        ${unclear || (found === all ? `${whole(all)} ${folded && !view.unfold ? "other " : ""}run${all === 1 ? "" : "s"}` : `${found} of ${all} runs`)}
       </span>
       ${folders.length > 0 && html`
-        <label>in <select name="folder" onChange=${choose("folder")}>
+        <label>in <select name="folder" onChange=${choose("folder", {only: []})}>
           <option value="" selected=${!view.folder}>all folders</option>
           ${folders.map((name) => html`<option value=${name} selected=${name === view.folder}>${titled(name)}</option>`)}
         </select></label>
       `}
-      <label>by <select name="metric" onChange=${choose("metric")}>
-        ${names.map((name) => html`<option value=${name} selected=${name === chosen}>${metric(name).label}</option>`)}
-      </select></label>
+      ${names.length > 0 && html`
+        <label>by <select name="metric" onChange=${choose("metric")}>
+          ${names.map((name) => html`<option value=${name} selected=${name === chosen}>${metric(name).label}</option>`)}
+        </select></label>
+      `}
       <label title="merge runs that differ only in their seed (g)">
         <input type="checkbox" name="group" checked=${view.group} onChange=${(event) => show({group: event.target.checked, page: 0})} /> group seeds
       </label>
+      ${folded && html`
+        <label>
+          <input type="checkbox" checked=${view.unfold} onChange=${(event) => show({unfold: event.target.checked, page: 0})} /> runs of studies and sweeps
+        </label>
+      `}
+      ${view.only.length > 0 && html`<button type="button" onClick=${() => show({only: []}, true)}>show all runs</button>`}
       ${view.ticked.length > 0 && html`<button type="button" onClick=${() => show({ticked: []})}>untick ${view.ticked.length}</button>`}
     </form>
   `;
@@ -168,8 +200,17 @@ function draw() {
 }
 
 let waiting = 0;
+let isStarting = !location.hash;
+
+/** If the served folder is itself a job's, an address without a view opens that job's page. */
+function openRootJob() {
+  if (isStarting && !location.hash) show({job: ROOT});
+  isStarting = false;
+}
 
 function news() {
+  if (server.jobs.has("")) openRootJob();
+  if (server.looked) isStarting = false;
   waiting ||= setTimeout(() => {
     waiting = 0;
     draw();
@@ -188,5 +229,7 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 onView(draw);
 onCurves(news);
 follow(news);
+// A stored report arrives before the server has listed all folders. If this request fails, `news` still opens the job.
+if (isStarting && !server.report) get("api/report/stored").then((report) => report && openRootJob(), () => {});
 draw();
 setInterval(() => document.hidden || draw(), 30000); // updates durations

@@ -14,6 +14,7 @@ export const server = {
   ahead: 0, // seconds by which its clock is ahead
   metrics: {}, // label, direction and units by name
   folders: {}, // by the path of a sweep: the order of its trials, or its variants
+  jobs: new Map(), // studies, sweeps and searches of regimes by their path
   report: null, // content of a report, which has no server
 };
 
@@ -76,6 +77,11 @@ function take(message) {
   if (message.clock) server.ahead = message.clock - Date.now() / 1000;
   Object.assign(server.metrics, message.metrics);
   Object.assign(server.folders, message.folders);
+  if ("root" in message) server.jobs.clear(); // every connection begins with all jobs
+  for (const [path, job] of Object.entries(message.jobs ?? {})) {
+    if (job.kind) server.jobs.set(path, {...job, path});
+    else server.jobs.delete(path);
+  }
   for (const path of message.gone ?? []) runs.delete(path);
   for (const row of message.rows ?? []) runs.set(row.path, completed(row));
   if (Object.keys(message).length) listener();

@@ -1,6 +1,6 @@
 // Save charts as SVG, PNG or CSV.
 
-import {cross, marked} from "./chart.js";
+import {bars, cross, marked, symbol} from "./chart.js";
 
 const [WIDTH, HEIGHT] = [720, 420];
 const EDGE = {left: 70, right: 20, top: 40, bottom: 50};
@@ -49,14 +49,15 @@ export function drawing(chart, title) {
   const y = (value) => (EDGE.top + inner.height * (1 - share(value, "y"))).toFixed(1);
   const line = (xs, ys) => xs.map((value, i) => `${i ? "L" : "M"}${x(value)} ${y(ys[i])}`).join("");
   const [left, right, top, bottom] = [EDGE.left, WIDTH - EDGE.right, EDGE.top, HEIGHT - EDGE.bottom];
-  const labelled = ({splits, texts}) => splits.map((at, i) => [at, texts[i]]).filter(([, text]) => text);
+  const labelled = ({splits, texts}) => splits.map((at, i) => [at, escaped(texts[i])]).filter(([, text]) => text);
   const across = labelled(ticks.x).map(([at, text]) =>
     `<path d="M${x(at)} ${top}V${bottom}" stroke="#ddd"/><text x="${x(at)}" y="${bottom + 16}" text-anchor="middle">${text}</text>`);
   const up = labelled(ticks.y).map(([at, text]) =>
     `<path d="M${left} ${y(at)}H${right}" stroke="#ddd"/><text x="${left - 6}" y="${y(at)}" dy="4" text-anchor="end">${text}</text>`);
   const drawn = curves.map((curve) => {
     const {xs, ys, raw, band, colour, dash} = curve;
-    const dots = marked(curve).map((i) => `<circle cx="${x(xs[i])}" cy="${y(ys[i])}" r="3" fill="${colour}"/>`).join("");
+    const dots = marked(curve).map((i) => `<path d="${symbol(curve, x(xs[i]), y(ys[i]))}" fill="${colour}"/>`).join("");
+    if (curve.scatter) return `${dots}<path d="${bars(curve, (a, b) => [x(a), y(b)])}" stroke="${colour}"/>`;
     const end = curve.lost && `<path d="${cross(Number(x(xs.at(-1))), Number(y(ys.at(-1))), 5)}" stroke="${colour}" stroke-width="2"/>`;
     const around = band && line(xs, band.low) + line([...xs].reverse(), [...band.high].reverse()).replace("M", "L");
     const area = band && `<path d="${around}Z" fill="${colour}" fill-opacity="0.18"/>`;
@@ -64,10 +65,13 @@ export function drawing(chart, title) {
     const main = `<path d="${line(xs, ys)}" fill="none" stroke="${colour}" stroke-width="1.8" stroke-dasharray="${dash}"/>`;
     return [area, faint, main, dots, end].filter(Boolean).join("");
   });
-  const legend = curves.map(({name, seeds, colour, dash}, i) => {
+  const legend = curves.map(({name, seeds, colour, dash, scatter, chosen}, i) => {
     const [a, b] = [left + (i % 2) * (inner.width / 2), HEIGHT + LEGEND * Math.floor(i / 2)];
     const label = escaped(seeds > 1 ? `${name} (n = ${seeds})` : name);
-    return `<path d="M${a} ${b}h24" stroke="${colour}" stroke-width="2" stroke-dasharray="${dash}"/><text x="${a + 30}" y="${b + 4}">${label}</text>`;
+    const sample = scatter
+      ? `<path d="${symbol({chosen}, a + 12, b)}" fill="${colour}"/>`
+      : `<path d="M${a} ${b}h24" stroke="${colour}" stroke-width="2" stroke-dasharray="${dash}"/>`;
+    return name && `${sample}<text x="${a + 30}" y="${b + 4}">${label}</text>`;
   });
   return `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${heightWith(curves.length)}" font-family="sans-serif" font-size="12">
 <rect width="100%" height="100%" fill="white"/>
@@ -99,7 +103,7 @@ export function table({curves, axes}) {
   const rows = curves.flatMap(({name, xs, ys, raw, band}) =>
     xs.map((x, i) => {
       const more = [...(smooth ? [ys[i]] : []), ...(seeds ? [band?.low[i] ?? "", band?.high[i] ?? ""] : [])];
-      return [quoted(name), x, (raw ?? ys)[i], ...more].join(",");
+      return [quoted(name), quoted(axes[0].names[x] ?? "") || x, (raw ?? ys)[i], ...more].join(",");
     }));
   const head = ["run", quoted(axes[0].title), quoted(axes[1].title), ...(smooth ? ["smoothed"] : []), ...(seeds ? ["least", "largest"] : [])];
   return `${[head.join(","), ...rows].join("\n")}\n`;

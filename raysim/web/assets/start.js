@@ -45,7 +45,7 @@ export function Start({cluster}) {
     try {
       const {path, id} = await post("api/experiment/start", {text, where});
       setSent("");
-      show(where === "here" ? {tab: "runs", run: path, sort: "", filter: "", folder: ""} : {tab: "cluster", run: id}, true);
+      show(where === "here" ? {tab: "runs", run: path, sort: "", filter: "", folder: "", only: []} : {tab: "cluster", run: id}, true);
     } catch (error) {
       setSent("");
       setFound({ok: false, message: error.message, line: error.line});

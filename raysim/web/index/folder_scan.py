@@ -14,15 +14,20 @@ from pathlib import Path
 from typing import Literal, Protocol
 
 from raysim.core.plugin import ConfigError
+from raysim.report.job_progress import FILE as PROGRESS
+from raysim.stored.report_files import DATA as REPORT
 from raysim.stored.storage import Storage, is_url
 
-Kind = Literal["run", "sweep", "regimes", "variants"]
+Kind = Literal["run", "sweep", "regimes", "variants", "job"]
 VARIANT, VARIANTS = "study_variant.json", "variants.json"
+OUTLINE = "study_outline.json"
+SWEEP = ("sweep.yaml", "trials.jsonl")
 FILES = {
     "run": ("run.json", "experiment.yaml", "metrics.jsonl", "owner.json", VARIANT),
-    "sweep": ("sweep.yaml", "trials.jsonl"),
-    "regimes": ("regimes.csv",),
-    "variants": (VARIANTS,),
+    "sweep": (*SWEEP, PROGRESS, REPORT),
+    "regimes": ("regimes.csv", PROGRESS, REPORT),
+    "variants": (VARIANTS, PROGRESS, REPORT),
+    "job": (OUTLINE, PROGRESS, REPORT),
 }
 """Files to read in each kind of folder."""
 
@@ -37,7 +42,7 @@ Stamp = tuple[int, int, int]
 
 @dataclass(frozen=True)
 class Found:
-    """A folder with a run, a sweep or a probe of regimes, or with the sweeps of several variants.
+    """A folder with a run, a sweep or a probe of regimes, with the sweeps of several variants, or with another job.
 
     Args:
         kind: the type of folder.
@@ -86,9 +91,16 @@ def folder_type(names: Collection[str]) -> Kind | None:
     """Return the type of a folder, judging by the names of its files."""
     if "run.json" in names or {"experiment.yaml", "owner.json"} <= set(names):  # the latter were killed early
         return "run"
-    if {"sweep.yaml", "trials.jsonl"} <= set(names):
+    if set(SWEEP) <= set(names):
         return "sweep"
     return "regimes" if "regimes.csv" in names else None
+
+
+def _parent_type(names: Collection[str]) -> Kind | None:
+    """Return the type of a job's folder whose runs are in subfolders."""
+    if VARIANTS in names:
+        return "variants"
+    return "job" if any(name in names for name in FILES["job"]) else None
 
 
 def _is_skipped(name: str, beside: Collection[str]) -> bool:
@@ -120,8 +132,8 @@ class DiskFolders:
             if kind := folder_type(inside):
                 yield path, _stat_folder(kind, inside)
                 return
-            if VARIANTS in inside:
-                yield path, _stat_folder("variants", inside)
+            if kind := _parent_type(inside):
+                yield path, _stat_folder(kind, inside)
         except OSError:  # removed in the meantime, or not readable
             return
         for name, entry in inside.items():
@@ -139,9 +151,10 @@ class DiskFolders:
             file = os.open(self.root / path / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         except OSError:
             return b""
+        if not stat.S_ISREG(os.fstat(file).st_mode):  # a folder, or a pipe, whose reader would block
+            os.close(file)
+            return b""
         with os.fdopen(file, "rb") as opened:
-            if not stat.S_ISREG(os.fstat(file).st_mode):  # reading a pipe would block
-                return b""
             opened.seek(start)
             return opened.read(LARGEST)
 
@@ -170,8 +183,8 @@ class StoredFolders:
         if kind := folder_type(inside):
             yield path, self._found(kind, inside)
             return
-        if VARIANTS in inside:
-            yield path, self._found("variants", inside)
+        if kind := _parent_type(inside):
+            yield path, self._found(kind, inside)
         for name, entry in inside.items():
             if entry is None and not _is_skipped(name, inside) and depth < DEPTH:
                 yield from self._below(f"{path}/{name}" if path else name, depth + 1)
@@ -183,8 +196,8 @@ class StoredFolders:
         )
 
     def _file_version(self, name: str, tag: str) -> int:
-        """A number that changes with the file. If the storage reports no changes, run.json always counts as changed."""
-        return zlib.crc32(tag.encode()) if tag or name != "run.json" else self._scans
+        """A number that changes with the file. If the storage reports no changes, a status always counts as changed."""
+        return zlib.crc32(tag.encode()) if tag or name not in ("run.json", PROGRESS) else self._scans
 
     def read(self, path: str, name: str, start: int = 0) -> bytes:
         """See ``Scan``. Storage is read in whole files."""

@@ -55,7 +55,7 @@ class Entry:
         """Read status and experiment. Return False if run.json belongs to another program."""
         text = scan.read(self.path, "run.json").decode(errors="replace")
         self.config = configuration(scan.read(self.path, "experiment.yaml").decode(errors="replace"))
-        variant = _json_object(scan.read(self.path, VARIANT)) if VARIANT in found.stamps else {}
+        variant = json_object(scan.read(self.path, VARIANT)) if VARIANT in found.stamps else {}
         self.label = variant["label"] if isinstance(variant.get("label"), str) else ""
         if not text and "run.json" not in found.stamps:  # it has just started, or was killed while starting
             self.facts, self.written = {"status": "running", "round": 0}, None
@@ -199,13 +199,14 @@ class Trials:
 
 def read_variants(scan: Scan, path: str) -> dict[str, Any]:
     """Return ``variants`` of a sweep with variants: [label, subfolder] of each; {} if the file is another program's."""
-    variants = _json_object(scan.read(path, VARIANTS)).get("variants")
+    variants = json_object(scan.read(path, VARIANTS)).get("variants")
     if isinstance(variants, dict) and all(isinstance(name, str) for name in variants.values()):
         return {"variants": list(variants.items())}
     return {}
 
 
-def _json_object(content: bytes) -> dict[str, Any]:
+def json_object(content: bytes) -> dict[str, Any]:
+    """Return the object in a JSON file; {} if it has none."""
     with contextlib.suppress(manifest.Damaged):
         return manifest.parse_json(content)
     return {}

@@ -17,6 +17,7 @@ from typing import Any
 
 from raysim.web.index import folder_scan
 from raysim.web.index.folder_scan import Found, Stamp
+from raysim.web.index.job_list import JobList
 from raysim.web.index.run_entry import Config, Entry, Trials, configuration, read_variants
 
 SHARE = 0.1  # fraction of the thread's time spent scanning
@@ -48,6 +49,7 @@ class RunIndex:
         """The first experiment that was found; others are sent as differences from it."""
         self.folders: dict[str, dict[str, Any]] = {}
         """Facts about sweeps by their path: the order of their trials, or their variants. Replaced, never changed."""
+        self.jobs = JobList(self.scan)
         self._stamps: dict[str, dict[str, Any]] = {}
         self._trials: dict[str, Trials] = {}
         self._requested: dict[str, float] = {}
@@ -83,14 +85,25 @@ class RunIndex:
     # ---- updates ---
 
     def start(self) -> None:
-        """Scan repeatedly, in a thread, until ``close``."""
-        self._thread = threading.Thread(target=self._watch, name="raysim-index", daemon=True)
-        self._thread.start()
+        """Scan repeatedly and follow running jobs, in threads, until ``close``."""
+        self._threads = [
+            threading.Thread(target=self._watch, name="raysim-index", daemon=True),
+            threading.Thread(target=self._follow_jobs, name="raysim-progress", daemon=True),
+        ]
+        for thread in self._threads:
+            thread.start()
 
     def close(self) -> None:
         """Stop scanning."""
         self._end.set()
-        self._thread.join(FINISH)  # Python aborts if it ends while Arrow reads in a thread
+        for thread in self._threads:
+            thread.join(FINISH)  # Python aborts if it ends while Arrow reads in a thread
+
+    def _follow_jobs(self) -> None:
+        """Keep the progress current. While a study takes all cores, a scan with its low priority can take minutes."""
+        while not self._end.wait(self.scan.pause):
+            with contextlib.suppress(Exception):  # the scan reports storage that cannot be reached
+                self.jobs.refresh_progress()
 
     def _watch(self) -> None:
         with contextlib.suppress(OSError, AttributeError):  # not all systems have priorities of threads
@@ -107,10 +120,11 @@ class RunIndex:
             pause = max(self.scan.pause, self._took / share)
 
     def look(self) -> None:
-        """Scan the folder once and read the changes: first the status of all runs, newest first, then their metrics."""
+        """Scan the folder once and read the changes: the jobs, then the status of runs, newest first, then metrics."""
         began = time.monotonic()
         folders = self.scan.find_folders()
         self._took = time.monotonic() - began
+        self.jobs.update(folders)
         queued = {path: facts for path, facts in self.queued().items() if path not in folders}
         for path in [p for p, e in self.entries.items() if e.home not in folders and p not in queued]:
             self._remove(path)
@@ -148,7 +162,7 @@ class RunIndex:
     def _read(self, path: str, found: Found) -> None:
         if found.kind == "variants":
             self.folders = self.folders | {path: read_variants(self.scan, path)}
-        if found.kind in ("sweep", "variants"):
+        if found.kind in ("sweep", "variants", "job"):
             return
         entry = self.entries.get(path)
         if entry is None or entry.kind != found.kind:
@@ -162,7 +176,9 @@ class RunIndex:
 
     def _read_metrics(self, path: str, found: Found) -> None:
         before, self._stamps[path] = self._stamps.get(path, {}), found.stamps
-        if found.kind == "sweep":
+        if found.kind == "sweep" and any(
+            before.get(name) != found.stamps[name] for name in folder_scan.SWEEP
+        ):
             self._read_trials(path, found, before)
         entry = self.entries.get(path)
         if entry is None or found.kind != "run":
