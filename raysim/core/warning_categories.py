@@ -108,7 +108,8 @@ def is_fatal_warning(error: object) -> bool:
 def _chosen_action(text: str, category: type[Warning]) -> str:
     """Only filters on raysim's categories count, because commands and sweeps must keep running under ``-W error``."""
     for action, pattern, filtered, *_ in warnings.filters:
-        applies = issubclass(filtered, RaysimWarning) and issubclass(category, filtered)
+        classes = filtered if isinstance(filtered, tuple) else (filtered,)
+        applies = any(issubclass(cls, RaysimWarning) and issubclass(category, cls) for cls in classes)
         if applies and (pattern is None or pattern.match(text)):
             return action
     return "default"

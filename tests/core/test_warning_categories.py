@@ -76,7 +76,7 @@ def test_ray_tune_keeps_the_category(ray_session):
 
 def test_a_display_follows_only_filters_on_raysims_categories(capsys):
     warnings.simplefilter("error")
-    warnings.simplefilter("ignore", rs.DataWarning)
+    warnings.simplefilter("ignore", (rs.DataWarning, FutureWarning))
     warnings.filterwarnings("ignore", "another text", rs.PrivacyWarning)
     LEAKY.run(None, progress=True)
     assert "warning: it leaks" in capsys.readouterr().out
