@@ -213,9 +213,12 @@ def _require_columns(study: Study, panels: tuple[Panel, ...]) -> None:
     from raysim.study.measured_columns import require_measured, runs_locally
     from raysim.study.summary import drawn_columns
 
-    experiments = study.variants.values()
-    # The study may have ended, and must then need no cluster. Tuning may choose parts with further columns.
-    may_run = study.tune is None and all(map(runs_locally, experiments))
+    experiments = list(study.variants.values())
+    if panels and study.tuning is not None:
+        from raysim.tuning import for_study
+
+        experiments += for_study.list_alternatives(study.tuning)
+    may_run = all(map(runs_locally, experiments))  # a study that has ended must need no cluster
     require_measured({"--metric or --against": drawn_columns(panels, study.target)}, experiments, may_run)
 
 

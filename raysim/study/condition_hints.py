@@ -23,11 +23,13 @@ def explain_condition(variant: str, steps: Steps, variants: Collection[str], bui
     try:
         yield
     except ConfigError as error:
+        if hint := _describe_list(variant, steps, build):
+            raise ConfigError(f"{error} {hint}") from None
         for other in variants if steps else ():
             if hint := _describe_missing_field(variant, other, steps, build):
                 raise ConfigError(hint) from None
-        if hint := _describe_list(variant, steps, build):
-            raise ConfigError(f"{error} {hint}") from None
+            if hint := _describe_list(other, steps, build):
+                raise ConfigError(f"A condition has a list in the place of one value. {hint}") from None
         raise
 
 

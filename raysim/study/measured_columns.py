@@ -83,7 +83,8 @@ def find_unmeasured(
     if accuracies and all(map(_lacks_accuracy, experiments)):
         doubtful += accuracies
     doubtful = [column for column in doubtful if not any(_may_come_late(column, e) for e in experiments)]
-    return _find_by_pilots(doubtful, experiments) if doubtful else None
+    candidates = [each for each in experiments if any(_is_possible(column, each) for column in doubtful)]
+    return _find_by_pilots(doubtful, candidates) if candidates else None
 
 
 def runs_locally(experiment: Simulation) -> bool:

@@ -153,8 +153,9 @@ def changes_by_label(what: str, written: Any) -> dict[str, dict[str, Any]]:
         if len(label) > LABEL:
             raise ConfigError(f"{what} {shown(label)} needs a label of {LABEL} characters at most.")
         if what == "Condition" and isinstance(changes, (list, tuple)) and changes:
-            axis = describe_axis(label if is_field(label) else "FIELD", changes)
-            raise ConfigError(f"Condition {label!r} is the list {shown(changes)}. {axis}")
+            raise ConfigError(
+                f"Condition {label!r} is the list {shown(changes)}. {describe_axis(label, changes)}"
+            )
         if not isinstance(changes, dict):
             raise ConfigError(
                 f"{what} {label!r} must be a mapping of changes to the experiment, such as {{rule: {{name: "
@@ -171,6 +172,8 @@ def is_field(path: Any) -> bool:
 def describe_axis(path: str, values: Sequence[Any]) -> str:
     """Show how to write the first values of a field as an axis of conditions."""
     name = path.rpartition(".")[2]
+    if not is_field(path):  # it is the name of the axis
+        path = "FIELD"
     levels = {}
     for number, value in enumerate(values[:3], 1):
         if type(value) in (bool, int, float, str):

@@ -60,3 +60,8 @@ def test_a_baseline_without_the_field_is_not_told_to_change_its_rule(make, condi
 def test_a_misspelt_field_keeps_its_message(make):
     with pytest.raises(rs.ConfigError, match="Did you mean 'alpha'"):
         make("{skew: {partition.alfa: [0.1, 0.5]}}")
+
+
+def test_a_list_of_topologies_is_not_blamed_on_the_baseline(make):
+    with pytest.raises(rs.ConfigError, match=r"^A condition has a list.*{rule\.topology: Star}"):
+        make("{graph: {rule.topology: [Ring, Star]}}")

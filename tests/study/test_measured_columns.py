@@ -9,6 +9,7 @@ from raysim import describe, spec
 from raysim.spec.yaml_text import read_yaml
 from raysim.study.measured_columns import find_unmeasured
 from raysim.study.variants import Panel
+from tests.commands import call
 from tests.effects.places import experiment
 from tests.study.small import EXPERIMENT
 from tuning.definition import SweepDefinition
@@ -93,6 +94,19 @@ def test_own_code_may_report_late_and_in_one_variant(tmp_path):
     with pytest.raises(rs.ConfigError, match="Did you mean 'phase_2'"):
         rs.Study("s", variants, columns=("phase2",)).run(tmp_path / "s")
     assert not list(tmp_path.rglob("metrics.jsonl"))
+
+
+def test_a_column_may_come_from_a_part_that_tuning_chooses():
+    block = "study: {variants: {a: {over: {rule: [FedExP]}}}, tune: {trials: 2, recheck: 0}, columns: [server_lr]}"
+    assert rs.Study.from_yaml(EXPERIMENT + block, name="s").run(None).table().loc["a", "server_lr"] >= 1
+
+
+def test_the_option_of_a_tuned_study_is_checked_too(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "s.yaml").write_text(EXPERIMENT + STUDY + "tune: true}")
+    assert call("compare", "s.yaml", "--metric", "consensus") == 2
+    assert "Consensus" in capsys.readouterr().err
+    assert not (tmp_path / "runs").exists()
 
 
 PARTS = {name: (kind, cls) for kind in ("rule", "probe") for name, cls in describe.catalogue()[kind].items()}

@@ -48,6 +48,14 @@ def complete_variant(
         return base_experiment(functools.reduce(merge_changes, changes, tree), spaces, is_adaptive=True)
 
 
+def list_alternatives(sweep: VariantSweep) -> Iterator[Simulation]:
+    """Yield the experiments among which tuning chooses a part or a switch. They may report other columns."""
+    for found in sweep.variants.values():
+        listed = [space for space in found.definition.spaces.values() if isinstance(space, Listed)]
+        if any(type(value) not in (int, float) for space in listed for value in space.values):
+            yield from found.definition.known_experiments()
+
+
 def _read_tune(tune: dict[str, Any]) -> SweepConfig:
     has_scheduler = tune.get("scheduler") not in (None, "none")
     block = read_block({"search": "quasi" if has_scheduler else "adaptive"} | tune, "study.tune")
@@ -220,13 +228,6 @@ class StudyTuning:
         for each in (Folder(folder / slug) for slug in slugs(list(self._given)).values()):
             with each.hold_lock() if each.exists else contextlib.nullcontext():
                 pass
-
-    def list_alternatives(self) -> Iterator[Simulation]:
-        """Yield the experiments among which tuning chooses a part or a switch. They may report other columns."""
-        for found in self.sweep.variants.values():
-            listed = [space for space in found.definition.spaces.values() if isinstance(space, Listed)]
-            if any(type(value) not in (int, float) for space in listed for value in space.values):
-                yield from found.definition.known_experiments()
 
     @property
     def varies_loss(self) -> bool:
