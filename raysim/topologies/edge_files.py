@@ -46,9 +46,9 @@ def edges_in_file(path: str) -> Edges:
     records = [(number, split(line)) for number, line in enumerate(lines, 1) if line.strip(separator)]
     if edges := _of_matrix([cells for _, cells in records], path):
         return edges_of(edges)
-    named = _named_columns(records)
-    if not named and records and records[0][0] == 1:
-        named = _below_pandas_header(written[0], separator, records[1:], path)
+    named = (
+        _named_columns(records) or _without_index(records, written) or _below_column_numbers(records, path)
+    )
     records = named or _without_counts(_without_titles(records), path)
     rows = [cells for _, cells in records]
     if not named and (has_colons or _is_adjacency_list(rows)):
@@ -87,19 +87,33 @@ def _named_columns(records: list[Record]) -> list[Record]:
     return []
 
 
-def _below_pandas_header(line: str, separator: str, below: list[Record], path: str) -> list[Record]:
-    """Return the edges if the first line is a header above an index, or pandas' column numbers; else none.
+def _without_index(records: list[Record], written: Sequence[str]) -> list[Record]:
+    """Return the rows without their numbers if a header leaves these unnamed, as pandas and R do; else none."""
+    for at, (number, header) in enumerate(records[: min(ABOVE, len(records) - 1)]):
+        below = records[at + 1 :]
+        if written[number - 1][:1].isspace() and not any(written[i - 1][:1].isspace() for i, _ in below):
+            header = ["", *header]  # the separator was stripped as white space
+        if len(header) > 2 and not header[0] and all(header[1:]):
+            has_index = all(len(row) == len(header) and row[0].isdecimal() for _, row in below)
+            return [(i, row[1:]) for i, row in below if has_index]
+        if all(map(is_number, header)):
+            break
+    return []
 
-    The line 0,1 may also be an edge. It is read as one, with a warning if both readings give a usable graph.
+
+def _below_column_numbers(records: list[Record], path: str) -> list[Record]:
+    """Return the rows below the header 0,1 that pandas gives to unnamed columns; else none.
+
+    That line may also be an edge. It is read as one, with a warning if both readings give a usable graph.
     """
-    header = [cell.strip('"') for cell in line.split(separator)]
-    rows = [cells for _, cells in below]
-    if len(header) < 2 or not rows or not all(2 <= len(row) <= len(header) for row in rows):
+    if len(records) < 2:
         return []
-    if not header[0] and all(header[1:]):
-        has_index = max(map(len, rows)) == len(header) > 2 and all(row[0].isdecimal() for row in rows)
-        return [(number, cells[1:]) for number, cells in below if has_index]
-    if header != list(map(str, range(len(header)))):
+    (number, header), *below = _without_titles(records)
+    rows = [cells for _, cells in below]
+    has_other_header = len(dict(records[:ABOVE]).get(number - 1, ())) == len(header)
+    if has_other_header or header != list(map(str, range(len(header)))):
+        return []
+    if not all(2 <= len(row) <= len(header) for row in rows):
         return []
     if len(header) > 2 and _is_adjacency_list([header, *rows]):
         return []
@@ -108,9 +122,9 @@ def _below_pandas_header(line: str, separator: str, below: list[Record], path: s
         return below
     if frozenset(header[:2]) not in links and _are_connected("0", "1", rows):
         warnings.warn(
-            f"Graph.edges: {path}, line 1, is read as an edge between the nodes 0 and 1, but pandas writes the same "
-            "line as a header. If it is a header, delete it. If it is an edge, put the line "
-            f"{separator.join(('source', 'target', *header[2:]))} above it.",
+            f"Graph.edges: {path}, line {number}, is read as an edge between the nodes 0 and 1, but pandas writes the "
+            "same line as a header. If it is a header, delete it. If it is an edge, add a header above it that "
+            "names each column, such as source and target.",
             DataWarning,
             stacklevel=5,
         )

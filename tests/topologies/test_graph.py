@@ -232,7 +232,19 @@ def test_a_first_edge_from_0_to_1_stays(tmp_path):
     with pytest.raises(rs.ConfigError, match="header from pandas"):
         Graph(file).fit(3)
     file.write_text("0,1\n1,2\n2,3\n3,0\n")
-    with pytest.warns(UserWarning, match="put the line source,target above it"):
+    with pytest.warns(UserWarning, match="add a header above it"):
         require_weights(Graph(file), nx.cycle_graph(4))
     file.write_text(f"source,target\n{file.read_text()}")
     require_weights(Graph(file), nx.cycle_graph(4))
+
+
+@pytest.mark.parametrize("top", ["Our links\n", "sep=,\n", "# links\n", "Made by,Ann\n\n"])
+@pytest.mark.parametrize("form", ["{},{}\n", "{}, {}\n", "{},{},\n"])
+def test_the_header_of_pandas_is_found_in_an_edited_file(top, form, tmp_path):
+    file = tmp_path / "edges"
+    header, *rows = (form.format(*pair) for pair in [(0, 1), (0, 2), (2, 3), (3, 1)])
+    file.write_text(top + header + "".join(rows))
+    with pytest.warns(UserWarning, match="pandas writes the same line"):
+        Graph(file)
+    file.write_text(f"{top},{header}" + "".join(f"{i},{row}" for i, row in enumerate(rows)))
+    require_weights(Graph(file), nx.path_graph([0, 2, 3, 1]))
