@@ -81,7 +81,7 @@ def _find_pairs(file: Path, names: Collection[str]) -> dict[Part, tuple[str, str
     by_part = defaultdict[Part, dict[str, str]](dict)
     for name in sorted(names, key=len):  # x_train replaces x, which may include the test examples
         words = words_in(name)
-        part: Part = next((_PARTS[word] for word in words if word in _PARTS), "train")
+        part = _PARTS[next((word for word in words if word in _PARTS), "train")]
         by_part[part]["".join(word for word in words if word not in _PARTS)] = name
     pairs: dict[Part, tuple[str, str]] = {}
     for part, spelled in by_part.items():

@@ -126,9 +126,7 @@ def _require_columns(plan: StudyPlan, has_work: bool) -> None:
     }
     experiments = [cell.experiment for cell in plan.cells.values()]
     if plan.tuning is not None:
-        from raysim.tuning import for_study
-
-        experiments += for_study.list_alternatives(plan.tuning.sweep)
+        experiments += plan.tuning.alternatives()
     require_measured(asked, experiments, may_run=has_work)
 
 

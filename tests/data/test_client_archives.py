@@ -104,3 +104,11 @@ def test_the_files_of_one_data_set_are_not_clients(files, tmp_path):
 def test_a_faulty_file_is_named(content, words, tmp_path):
     with pytest.raises(rs.DataError, match=rf"^\S*client_2\.npz .*{words}"):
         proposed(write(tmp_path, PLAIN | {"client_2.npz": content}))
+
+
+def test_a_study_runs_on_a_folder_and_notices_a_changed_client(tmp_path):
+    simulation = proposed(write(tmp_path, PLAIN))[0].replaced(rounds=1)
+    rs.Study("s", {"a": simulation}).run(tmp_path / "s")
+    write(tmp_path, {"client_1.npz": pair(slice(15))})
+    with pytest.raises(rs.ConfigError, match="data"):
+        rs.Study("s", {"a": simulation}).run(tmp_path / "s")

@@ -36,7 +36,7 @@ def test_latex_sets_signs_and_powers_and_leaves_names_alone():
         r"\toprule",
         r"variant & R² $<$1$>$ \\",
         r"\midrule",
-        r"a\_b|c* & \textbf{$-$0.5 $\pm$ 0.1} \\",
+        r"a\_b\textbar{}c* & \textbf{$-$0.5 $\pm$ 0.1} \\",
         r"top-1 & 3.2$\cdot 10^{-5}$ \\",
         r"none & -- \\",
         r"\bottomrule",

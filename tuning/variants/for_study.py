@@ -26,7 +26,7 @@ from raysim.study.grid import Grid
 from raysim.study.run_folders import inside, slugs
 from raysim.study.variants import naming_variant
 
-from ..definition import base_experiment, with_point
+from ..definition import SweepDefinition, base_experiment, with_point
 from ..earlier.studies import earlier_spaces, with_earlier_trials, wrong_fields
 from ..results.best import Best, NoBest, end_at
 from ..spaces import Listed
@@ -52,7 +52,8 @@ def list_alternatives(sweep: VariantSweep) -> Iterator[Simulation]:
     """Yield the experiments among which tuning chooses a part or a switch. They may report other columns."""
     for found in sweep.variants.values():
         listed = [space for space in found.definition.spaces.values() if isinstance(space, Listed)]
-        if any(type(value) not in (int, float) for space in listed for value in space.values):
+        has_choice = any(type(value) not in (int, float) for space in listed for value in space.values)
+        if has_choice and isinstance(found.definition, SweepDefinition):
             yield from found.definition.known_experiments()
 
 
@@ -228,6 +229,10 @@ class StudyTuning:
         for each in (Folder(folder / slug) for slug in slugs(list(self._given)).values()):
             with each.hold_lock() if each.exists else contextlib.nullcontext():
                 pass
+
+    def alternatives(self) -> Iterator[Simulation]:
+        """See ``list_alternatives``."""
+        return list_alternatives(self.sweep)
 
     @property
     def varies_loss(self) -> bool:
