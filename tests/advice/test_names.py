@@ -24,6 +24,7 @@ FOREIGN = {
         "--ntasks-per-node",
     ),
     *("--head", "--object-store-memory", "--dashboard-agent-listen-port"),
+    *("TuneConfig.metric", "TuneConfig.mode"),
 }
 """Names and options of other projects."""
 
