@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any
 
 from raysim.core.plugin import DataError
-from raysim.files.shared_arrays import SharedArrays
 
 LARGEST = 256 << 20  # bytes of all copied files together, and of all copied data sets
 
@@ -48,6 +47,9 @@ class KeptInputs:
     """
 
     def __init__(self, folder: Path, files: Iterable[Path]) -> None:
+        # It imports torch, which a job that waits for its cluster must not load.
+        from raysim.files.shared_arrays import SharedArrays
+
         self.folder = folder
         self.arrays = SharedArrays()
         self.held: dict[int, Any] | None = {}
