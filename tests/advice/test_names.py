@@ -18,6 +18,7 @@ FOREIGN = {
         "DataFrame",
         "Dataset.from_list",
         "Python",
+        "TuneConfig",
         "--install",
         "--shm-size",
         "--experiment-id",
