@@ -60,10 +60,10 @@ class JobTracker:
         self.progress = replace(self.progress, **fields)
 
     def _is_pause(self, event: Event) -> bool:
-        """Return whether the time before an event went into reading runs, or waiting for the first machine."""
+        """Return whether the time before an event went into reading runs, or into choosing and awaiting hardware."""
         if isinstance(event, RunsEnded):
             return event.status == "reused"
-        return isinstance(event, Waiting) and not self._trained
+        return isinstance(event, (Waiting, PhaseChanged)) and not self._trained
 
     def _update_row(self, event: Planned | PhaseChanged | RunsEnded | Ranked) -> None:
         row = self._rows.get(event.label) or MethodProgress(event.label)

@@ -43,7 +43,7 @@ def test_reused_runs_change_neither_the_pace_nor_the_time_left(add):
 
 
 def test_runs_in_progress_count_and_the_wait_for_a_cluster_does_not(add):
-    add(Planned("a", 8), Started(), Waiting("for machines"), after=300)
+    add(Planned("a", 8), Started(), Waiting("for machines"), PhaseChanged("a", "tuning"), after=300)
     assert add(Advanced("stack", 2), after=10).seconds_left == 30
     assert add(Advanced("stack", 0), RunsEnded("a", runs=4), after=5).seconds_left == 20
 

@@ -12,7 +12,15 @@ import pytest
 import raysim as rs
 from raysim.core.warning_categories import WarningRecord
 from raysim.report.job_progress import FILE, JobProgress
-from raysim.runtime.jobs.reporting import listen_to_jobs, notify, report_job, report_start, report_warning
+from raysim.runtime.jobs.reporting import (
+    listen_to_jobs,
+    notify,
+    report_job,
+    report_start,
+    report_wait,
+    report_warning,
+)
+from raysim.service import tuning_jobs
 from raysim.stored import storage
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import LR, refused, tiny
@@ -123,6 +131,19 @@ def test_notices_and_warnings_come_once_by_either_way(recwarn):
             warnings.warn("odd", stacklevel=1)
     assert lines == ["a notice", "a lost run", "warning: odd", "a lost run"]
     assert not recwarn
+
+
+def test_a_submitted_job_logs_a_wait_by_its_type(tmp_path):
+    logged = []
+
+    def log(kind, **facts):
+        logged.append((kind, facts["progress"]))
+        if len(logged) == 1:
+            report_wait("no machine yet")
+
+    text = f"{tiny().to_yaml()}\nsweep: {{over: {{{LR}: [0.1, 0.2]}}, chunk: 1}}"
+    assert tuning_jobs.run(text, [], str(tmp_path), log) == "finished"
+    assert logged[:3] == [("progress", "1/2 runs"), ("waiting", "1/2 runs"), ("progress", "2/2 runs")]
 
 
 class Terminal(io.StringIO):
