@@ -12,7 +12,8 @@ overwritten.py      finds conditions that undo what tells variants apart
 study_tables.py     the tables, with cells.py, differences.py and remarks.py
 study_figures.py    the figures, with summary.py and panels.py
 paper_files.py      all of these as files, with protocol.py
-study_report.py     the report that all views show, with study_charts.py; stored_study.py builds it from runs alone
+study_report.py     the report that all views show, with study_charts.py
+stored_study.py     a report from the stored runs alone, with study_outline.py
 redoing.py          repeats one variant; verifying.py repeats a cell, with the modules of kept_code.py
 earlier_studies.py  folders of earlier releases
 

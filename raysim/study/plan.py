@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim.core.placement import Placement
-from raysim.report.judging import At
+from raysim.report.judging import At, window_of
 from raysim.report.units import Mode
 from raysim.simulation import Simulation
 from raysim.study import run_folders, validation
@@ -16,6 +16,7 @@ from raysim.study.compared_runs import ComparedVariant
 from raysim.study.derived import Derived
 from raysim.study.grid import Grid
 from raysim.study.overwritten import Overwrite
+from raysim.study.study_outline import StudyOutline
 from raysim.study.variants import Panel
 
 if TYPE_CHECKING:
@@ -152,6 +153,23 @@ class StudyPlan:
     def list_runs(self, pilots_on: Placement | None = None) -> list[PlannedRun]:
         """Return the compared runs of all cells."""
         return [run for cell in self.cells.values() for run in cell.list_runs(self.seeds, pilots_on)]
+
+    def outline(self) -> StudyOutline:
+        """Return what the study's folder records of the plan."""
+        settings = self.settings
+        return StudyOutline(
+            name=settings.name,
+            variants=settings.layout.variants,
+            baseline=settings.baseline,
+            conditions=settings.layout.conditions,
+            axes=dict(settings.layout.axes),
+            derived=tuple(each.name for each in settings.derived),
+            seeds=self.seeds,
+            metric=next((panel.metric for panel in settings.panels), None),
+            target=settings.target,
+            last=window_of(self.at) or 1,
+            best_by=self.best_round_metric(),
+        )
 
     def best_round_metric(self) -> tuple[str, Mode] | None:
         """Return the column and direction that choose each run's best round, unless tuning chooses the round."""

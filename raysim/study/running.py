@@ -28,7 +28,7 @@ from raysim.study.measured_columns import require_measured
 from raysim.study.plan import Cell, PlannedRun, StudyPlan
 from raysim.study.planning import complete_cells
 from raysim.study.results import StudyResults, collect_results, draw_figure
-from raysim.study.stored_study import write_outline
+from raysim.study.study_outline import write_outline
 from raysim.study.study_runs import COMPARED, StudyRuns
 from raysim.study.variants import StaleRuns
 
@@ -179,7 +179,7 @@ class _StudyJob:
 
     def _start(self) -> None:
         if self._root:
-            write_outline(self._plan, self._root)
+            write_outline(self._plan.outline(), self._root)
         report_start(self._root)
 
     def results(self) -> StudyResults:

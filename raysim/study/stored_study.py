@@ -5,24 +5,19 @@ Such a report has means but no tests, which need the experiments and the luck of
 
 from __future__ import annotations
 
-import contextlib
 import itertools
-import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
-
-from pydantic import TypeAdapter
 
 from raysim import spec
 from raysim.core.plugin import ConfigError
 from raysim.report.headline import headline, metrics_table, notes, shown_first
 from raysim.report.job_report import JobReport
-from raysim.report.judging import window_of
 from raysim.report.tables import Runs, all_tables
-from raysim.report.units import Mode, count_text, direction
+from raysim.report.units import count_text, direction
 from raysim.report.written_table import WrittenTable
 from raysim.result import was_personal
 from raysim.stored import reading, storage
@@ -31,77 +26,17 @@ from raysim.study.cells import Cells, tabulate_columns
 from raysim.study.comparable import fields_defining
 from raysim.study.grid import Grid
 from raysim.study.pairwise_tests import PairwiseTests
-from raysim.study.plan import StudyPlan
 from raysim.study.samples import read_samples
 from raysim.study.study_charts import chart_curves
+from raysim.study.study_outline import StudyOutline, read_outline
 from raysim.study.verdict import describe_best_means, quote_few
-
-OUTLINE = "study_outline.json"
-
-
-@dataclass(frozen=True)
-class StudyOutline:
-    """What the tables need to know of a study, without its experiments; see ``StudyTables``.
-
-    Args:
-        derived: the names of ablations and of the variants of the sensitivity.
-        seeds: 0 if unknown, as in the folders of releases up to 0.7.
-        metric: that of the first panel.
-    """
-
-    name: str
-    variants: tuple[str, ...]
-    baseline: str
-    conditions: tuple[str, ...] = ("",)
-    axes: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    derived: tuple[str, ...] = ()
-    seeds: int = 0
-    metric: str | None = None
-    target: dict[str, float] | None = None
-    last: int = 1
-    best_by: tuple[str, Mode] | None = None
-
-    def grid(self, variants: tuple[str, ...]) -> Grid:
-        """Return some variants under the study's conditions."""
-        return Grid(self.conditions, variants, axes=self.axes)
-
-
-def write_outline(plan: StudyPlan, root: Path | str) -> None:
-    """Record a study's outline before its first run, unless the folder may only be read."""
-    settings = plan.settings
-    outline = StudyOutline(
-        name=settings.name,
-        variants=settings.layout.variants,
-        baseline=settings.baseline,
-        conditions=settings.layout.conditions,
-        axes=dict(settings.layout.axes),
-        derived=tuple(each.name for each in settings.derived),
-        seeds=plan.seeds,
-        metric=next((panel.metric for panel in settings.panels), None),
-        target=settings.target,
-        last=window_of(plan.at) or 1,
-        best_by=plan.best_round_metric(),
-    )
-    with contextlib.suppress(OSError, ConfigError):
-        if isinstance(root, Path):
-            root.mkdir(parents=True, exist_ok=True)
-        if _read_outline(root) != outline:
-            storage.folder(root).write(OUTLINE, json.dumps(vars(outline), default=float))
-
-
-def _read_outline(root: Path | str) -> StudyOutline | None:
-    with contextlib.suppress(ValueError):
-        outline = TypeAdapter(StudyOutline).validate_json(storage.content(root, OUTLINE) or b"")
-        outline.grid(outline.variants).levels()  # raises if the axes do not fit the conditions
-        return outline
-    return None
 
 
 def report_stored_runs(root: Path | str, tuned_name: str = "") -> JobReport | None:
     """Return what the runs in a folder show; None if it is no study's. ``tuned_name`` is that of its tuning."""
     folders = _find_runs(root)
     facts = {slug: _first_facts(root, names) for slug, names in folders.items()}
-    outline = _read_outline(root)
+    outline = read_outline(root)
     if outline is None:
         if not (tuned_name or any(facts.values()) or _are_named_by_seed(root, folders)):
             return None

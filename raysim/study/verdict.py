@@ -63,7 +63,7 @@ def summarise_verdict(tests: PairwiseTests) -> str:
     where = " across all conditions" if condition is OVERALL else ""
     verdict = f"Best by {label(tests.column)}{where}: {quote_few(best)}."
     if not clauses:
-        return verdict
+        return f"{verdict} They have the same mean." if len(best) > 1 else verdict
     advice = {_advise(tests, variant, best[0], condition) for variant in others["undecided"]}
     if len(advice) == 1:
         clauses[-1] += f": {advice.pop()}"
