@@ -175,6 +175,16 @@ def test_a_full_disk_costs_only_the_stored_report(report, monkeypatch):
         assert rs.Study.from_yaml(TEXT).run("out").report() == report
 
 
+def test_a_read_only_study_is_opened_and_repeated_without_a_warning(report, monkeypatch):
+    def refuse(*_, **__):
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    with monkeypatch.context() as patch:  # permissions would not stop root
+        patch.setattr(Path, "write_bytes", refuse)
+        patch.setattr(Path, "unlink", refuse)
+        assert rs.Study.from_yaml(TEXT).run("out").report() == rs.read_report("out") == report
+
+
 def test_other_folders_are_refused(report):
     for folder in (".", "missing", "out/plain-0"):
         with pytest.raises(rs.ConfigError, match="not the folder of a study"):

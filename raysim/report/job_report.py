@@ -5,13 +5,14 @@ from __future__ import annotations
 import functools
 import html
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, is_dataclass, replace
 from typing import TYPE_CHECKING, Any, Literal
 
 from pydantic import ConfigDict, TypeAdapter
 
 from raysim.core.plugin import ConfigError
 from raysim.report.charts import ChartGroup
+from raysim.report.maths import printable_lines
 from raysim.report.notebook import image
 from raysim.report.written_table import WrittenTable
 
@@ -52,6 +53,10 @@ class JobReport:
     figures: tuple[ChartGroup, ...] = ()
 
     __pydantic_config__ = ConfigDict(allow_inf_nan=False)
+
+    def __post_init__(self) -> None:
+        for name, value in vars(self).items():
+            object.__setattr__(self, name, _make_printable(value))
 
     def __repr__(self) -> str:
         return f"<JobReport of the {self.kind} {self.name!r}: {self.verdict}>"
@@ -112,6 +117,17 @@ class JobReport:
         if json.loads(text).get(MARK) != VERSION:
             raise ValueError("This is no report of this release of raysim.")
         return report
+
+
+def _make_printable(value: Any) -> Any:
+    """Return a part of a report without control characters, which would garble labels or steer a terminal."""
+    if isinstance(value, str):
+        return value if value.isprintable() else printable_lines(value)
+    if isinstance(value, tuple):
+        return tuple(map(_make_printable, value))
+    if is_dataclass(value) and not isinstance(value, type):
+        return replace(value, **{name: _make_printable(part) for name, part in vars(value).items()})
+    return value
 
 
 def _to_plain(value: Any) -> Any:

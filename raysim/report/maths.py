@@ -65,8 +65,16 @@ def one_line(text: str) -> str:
 
     A formula gets back the commands that were read as escapes: in "$\beta$", ``\b`` has become a backspace.
     """
-    text = re.sub(r"\$[^$]+\$", lambda formula: _ESCAPED_COMMAND.sub(_restore_command, formula[0]), text)
-    return re.sub(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+", " ", text)
+    return re.sub(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+", " ", _restore_commands(text))
+
+
+def printable_lines(text: str) -> str:
+    """Return a text like ``one_line``, but with its line breaks."""
+    return "\n".join(map(one_line, _restore_commands(text).split("\n")))
+
+
+def _restore_commands(text: str) -> str:
+    return re.sub(r"\$[^$]+\$", lambda formula: _ESCAPED_COMMAND.sub(_restore_command, formula[0]), text)
 
 
 def _restore_command(found: re.Match[str]) -> str:

@@ -95,12 +95,20 @@ def test_a_studys_charts_are_the_curves_of_its_figure():
 
 
 def test_diverged_runs_are_named_and_labels_stay_text():
-    variants = {"<i>": BASE, "wild": BASE.replaced({"local.optimizer.lr": 1e38})}
+    variants = {"<i>": BASE, "$\beta$": BASE.replaced({"local.optimizer.lr": 1e38})}
     report = rs.Study("s", variants).run(None).report()
     assert report.verdict == 'Best by test loss: "<i>". One seed cannot tell a difference from chance.'
-    assert '"wild" diverged' in report.cautions[0]
+    assert r'"$\beta$" diverged' in report.cautions[0]
     assert "<i>" not in report.html()
     assert JobReport.from_json(report.to_json()) == report
+
+
+def test_times_to_a_target_are_charted_against_bandwidth():
+    changes = ["devices={bandwidths: [1.0e+5, 1.0e+7]}", "study.plot={against: bandwidth}"]
+    study = rs.Study.from_yaml(TEXT, [*changes, "study.target={loss: 2.35}"]).run(None)
+    [chart] = study.report().figures[0].charts
+    line = study.figure().axes[0].lines[0]
+    np.testing.assert_allclose([chart.series[0].xs, chart.series[0].ys], line.get_data(), rtol=1e-5)
 
 
 def test_a_sweep_shows_step_size_by_batch_size():
