@@ -230,18 +230,18 @@ def _message(
     packed = f"{kind.filename} in {root.absolute()}" if hasattr(kind, "filename") else "their .gz files"
     looked = f"{kind.__name__} needs {', '.join(file.name for file in files)} in {folder}, or {packed}"
     addresses = [kind.url + name for name, _ in getattr(kind, "resources", ())] or [kind.url]
-    by_hand = f"To download by hand, use {' '.join(addresses)}"
+    origin = f"To download by hand, use {' '.join(addresses)}"
     if data.download:
         try:
             _read(replace(data, download=False))
             cure = "Set download: false to read the files that are there"
         except DataError:
             cure = "Copy them there" if missing else "The files that are there cannot be read; replace them"
-        return f"{looked}; downloading failed: {' '.join(str(error).split())}. {cure}. {by_hand}"
+        return f"{looked}; downloading failed: {' '.join(str(error).split())}. {cure}. {origin}"
     if missing:
         return (
             f"{looked}; missing: {', '.join(missing)}. Copy them there, change root (now {str(root)!r}), or set "
-            f"download: true. {by_hand}"
+            f"download: true. {origin}"
         )
     return (
         f"{looked}; the files exist but cannot be read ({error}). Delete them and set download: true "
