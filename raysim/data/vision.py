@@ -230,7 +230,7 @@ def _message(
     packed = f"{kind.filename} in {root.absolute()}" if hasattr(kind, "filename") else "their .gz files"
     looked = f"{kind.__name__} needs {', '.join(file.name for file in files)} in {folder}, or {packed}"
     addresses = [kind.url + name for name, _ in getattr(kind, "resources", ())] or [kind.url]
-    origin = f"To download by hand, use {' '.join(addresses)}"
+    origin = f"The data are published at {' '.join(addresses)}"
     if data.download:
         try:
             _read(replace(data, download=False))
