@@ -115,7 +115,7 @@ class _StoredStudy:
         by_slug = {run_folders.slugs([label])[label]: label for label in self._labels}
         latest = {}
         for slug in sorted(folders, key=lambda slug: (len(slug), slug)):  # further tuning adds NAME.2 to NAME
-            label = facts[slug].get("label") or by_slug.get(slug)
+            label = facts[slug].get("label") or by_slug.get(slug, slug)
             if label in latest:
                 self._retuned.append(label)
             latest[label] = folders[slug]

@@ -44,7 +44,7 @@ def summarise_verdict(tests: PairwiseTests) -> str:
     grid = tests.grid
     if len(grid.variants) < 2:
         return f"Only {quote_names(grid.variants)} has run, so there is nothing to compare."
-    condition = OVERALL if len(grid.conditions) > 1 else grid.conditions[0]
+    condition = grid.conditions[0] if len(grid.conditions) == 1 else OVERALL
     if all(len(sample.values) < 2 for sample in tests.samples.values()):
         return f"{describe_best_means(tests)} {ONE_SEED}"
     best = tests.best(condition)

@@ -111,8 +111,8 @@ def test_the_command(monkeypatch):
         variants, "regimes.seeds=1", "--out", "a.png", "--table", "a.csv", "--quiet", catch_exceptions=False
     )
     assert said.exit_code == 0
-    assert "slow:\nRegimes" in said.stdout
-    assert "\nUse batch 16 with learning rate 0.1." in said.stdout.split("fast:\n")[1]
+    assert "slow: Regimes" in said.stdout
+    assert "\nfast: Use batch 16 with learning rate 0.1." in said.stdout
     assert Path("a.png").stat().st_size > 10_000
     assert set(pd.read_csv("a.csv")["variant"]) == {"slow", "fast"}
 
