@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raysim.core.warning_categories import WarningRecord
 import contextlib
 import json
 import re
