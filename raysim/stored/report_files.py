@@ -74,10 +74,8 @@ def renew_report(place: Path | str | None, build: Callable[[], JobReport]) -> It
         raise
     try:
         _write_files(place, build())
-    except (
-        ConfigError
-    ):  # a mistake such as an unknown column, which the job's tables report when they are asked for
-        pass
+    except ConfigError:
+        pass  # a mistake such as an unknown column, which the job's tables report when they are asked for
     except Exception as error:
         if getattr(error, "errno", None) not in (errno.EACCES, errno.EROFS):  # finished jobs may be read-only
             warnings.warn(

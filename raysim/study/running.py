@@ -157,8 +157,7 @@ class _StudyJob:
             self._complete_cells(labels)
             for label in labels:
                 self._runs.read_stored(label, self._list_runs(label))
-            self._start()
-            run_searches(map(self._build_search, labels))
+            run_searches(map(self._build_search, labels), on_start=self._start)
             return
         folder = self._root and run_folders.inside(self._root, run_folders.TUNING)
         with tuning.hold_open(folder, fresh) as searches:

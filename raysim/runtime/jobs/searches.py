@@ -38,8 +38,10 @@ class Search:
     width: Width | None = None
 
 
-def run_searches(searches: Iterable[Search]) -> None:
+def run_searches(searches: Iterable[Search], on_start: Callable[[], None] | None = None) -> None:
     """Run searches to their end. Those with the same placement share their hardware, and go on side by side.
+
+    ``on_start`` is called once it is clear that the hardware has room for them.
 
     Raises:
         ConfigError: the cluster has no room for them.
@@ -57,6 +59,8 @@ def run_searches(searches: Iterable[Search]) -> None:
     works = [ManyRuns.of_all([search.work for search in group]) for group in groups.values()]
     with like_ctrl_c(), borrow_ray(works):
         chosen = [choose_hardware(work) for work in works]  # any refusal comes before the first run
+        if on_start:
+            on_start()
         warn_of_broken_laws(stack[0] for stack in itertools.chain(*due) if stack)
         for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
             runner = _create_runner(work, hardware)

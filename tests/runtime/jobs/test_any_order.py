@@ -171,7 +171,7 @@ def test_limits_hold_in_python(make):
 
 def test_what_would_end_a_study_later_is_refused_before_its_tuning(monkeypatch, tmp_path):
     rounds = Rounds(monkeypatch)
-    with refused("column 'acuracy'.*accuracy"):
+    with refused("study.columns names 'acuracy'.*accuracy"):
         tuned(None, columns=("acuracy",))
     (tmp_path / "SCAFFOLD-1").mkdir()
     (tmp_path / "SCAFFOLD-1" / "metrics.jsonl").write_text("mine")
