@@ -19,6 +19,7 @@ ALWAYS = (
     "tests/test_reference.py",
     "tests/test_pages.py::test_commands_are_taken_as_they_stand",
     "tests/test_pages.py::test_links_and_names_of_files_lead_somewhere",
+    "tests/test_pages.py::test_guide_and_details_stay_under_90_000_words",
     "tests/promise/test_surface.py",
     "tests/promise/test_copied_parts.py::test_copied_parts_import",
     "tests/promise/test_old_names.py::test_what_any_package_of_a_release_exported_is_there",

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from raysim.core.plugin import ConfigError
-from raysim.study import colours, stored_study
+from raysim.study import colours, study_outline
 from raysim.web import picture_calls
 from raysim.web.index.run_index import RunIndex
 from raysim.web.page_server import Server
@@ -33,7 +33,7 @@ def test_each_job_is_one_entry(tmp_path):
     write_tuned_study(tmp_path / "released")
     write_sweep(tmp_path / "sweeps" / "rates", [[[2.3, 1.0]]])
     (tmp_path / "begun").mkdir()
-    (tmp_path / "begun" / stored_study.OUTLINE).write_text("{}")
+    (tmp_path / "begun" / study_outline.OUTLINE).write_text("{}")
     MadeRun(tmp_path / "single").add(falling(3)).end()
     colours.record(MadeRun(tmp_path / "copied-0").add(falling(3)).end().path, "s", 0, "copied")
     for root in (tmp_path, tmp_path.as_uri()):
