@@ -178,6 +178,17 @@ def test_labels_stay_text_on_a_phone_and_in_a_file(tmp_path, browser, served):
             assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
 
 
+def test_a_study_that_is_newer_than_the_last_scan_opens(tmp_path, served):
+    page = served().page
+    requests = []
+    page.route("**/api/report/stored", lambda route: requests.append(route))
+    page.reload()
+    until(page, lambda: requests and page.evaluate("import('./assets/runs.js').then((m) => m.server.looked)"))
+    write_study(tmp_path)
+    requests[-1].continue_()
+    assert page.locator(".verdict").inner_text() == "ours wins."
+
+
 def test_a_poor_trial_does_not_flatten_the_others(tmp_path, served):
     write_study(tmp_path)
     search = served().page.locator(".panels").last

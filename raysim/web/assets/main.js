@@ -204,12 +204,12 @@ let isStarting = !location.hash;
 
 /** If the served folder is itself a job's, an address without a view opens that job's page. */
 function openRootJob() {
-  if (isStarting && !location.hash) show({job: ROOT});
+  if (!location.hash) show({job: ROOT});
   isStarting = false;
 }
 
 function news() {
-  if (server.jobs.has("")) openRootJob();
+  if (isStarting && server.jobs.has("")) openRootJob();
   if (server.looked) isStarting = false;
   waiting ||= setTimeout(() => {
     waiting = 0;
