@@ -20,7 +20,7 @@ MIN_CAUTIONS = 4
 def print_answer(report: JobReport, heading: Sequence[str] = (), details: bool = False) -> None:
     """Print some lines, such as the written files, and then as much of a report as fits; with ``details`` all."""
     if details:
-        parts = [*report.details, *report.tables, *map(Text, report.notes), _ending(report)]
+        parts = [*report.details, *report.tables, *map(Text, report.notes), _render_end(report)]
     else:
         parts = _choose_parts(report, LINES - _count_lines(*map(Text, heading)))
     console = Console(highlight=False)
@@ -35,11 +35,11 @@ def _choose_parts(report: JobReport, room: int) -> list[RenderableType]:
     all_rows = len(report.table.rows) if report.table else 0
     rows = min(all_rows, LINES)
     cautions = len(report.cautions)
-    if _count_lines(_ending(report, rows)) > room:
-        rows = _largest_that_fits(range(MIN_ROWS, rows), room, lambda count: _ending(report, count))
+    if _count_lines(_render_end(report, rows)) > room:
+        rows = _largest_that_fits(range(MIN_ROWS, rows), room, lambda count: _render_end(report, count))
         counts = range(MIN_CAUTIONS, cautions + 1)
-        cautions = _largest_that_fits(counts, room, lambda count: _ending(report, rows, count))
-    ending = _ending(report, rows, cautions)
+        cautions = _largest_that_fits(counts, room, lambda count: _render_end(report, rows, count))
+    ending = _render_end(report, rows, cautions)
     room -= _count_lines(ending)
     further = [*map(Text, report.notes), *report.tables]
     shown: list[RenderableType] = []
@@ -59,7 +59,7 @@ def _largest_that_fits(counts: range, room: int, render: Callable[[int], Rendera
     return counts.start + max(0, fitting - 1)
 
 
-def _ending(report: JobReport, max_rows: int | None = None, max_cautions: int | None = None) -> Group:
+def _render_end(report: JobReport, max_rows: int | None = None, max_cautions: int | None = None) -> Group:
     cautions = list(report.cautions[:max_cautions])
     if more := len(report.cautions) - len(cautions):
         cautions.append(f"There are further cautions; --details shows the other {more}.")

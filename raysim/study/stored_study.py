@@ -192,11 +192,11 @@ class _StoredStudy:
             samples=read_samples(runs, column, target, outline.last, luck={}),
             mode="min" if target else direction(column),
             grid=grid,
-            is_comparable=lambda a, b: self._meaning(a, column) == self._meaning(b, column),
+            is_comparable=lambda a, b: self._read_definition(a, column) == self._read_definition(b, column),
         )
         return Cells(runs, tests, outline.baseline, target, self._folders, is_tested=False)
 
-    def _meaning(self, label: str, column: str) -> list[Any]:
+    def _read_definition(self, label: str, column: str) -> list[Any]:
         """Return the written fields that define a column."""
         values = []
         for path in fields_defining(column, by_function=False):
