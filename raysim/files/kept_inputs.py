@@ -44,6 +44,7 @@ class KeptInputs:
     Attributes:
         held: by id, the objects that data sets were made from; None in the job's other processes.
         arrays: the large arrays that the job's processes share.
+        fingerprints: of the data that this process has compared with stored runs, by the fields that make them.
     """
 
     def __init__(self, folder: Path, files: Iterable[Path]) -> None:
@@ -53,6 +54,7 @@ class KeptInputs:
         self.folder = folder
         self.arrays = SharedArrays()
         self.held: dict[int, Any] | None = {}
+        self.fingerprints: dict[str, Any] = {}
         self._stamps = {os.path.abspath(file): stamp(file) for file in files if os.path.isfile(file)}
         self._copies: dict[str, Path] = {}
         room = LARGEST
@@ -66,7 +68,7 @@ class KeptInputs:
                 self._copies[file] = Path(shutil.copyfile(file, copy))
 
     def __getstate__(self) -> dict[str, Any]:
-        return vars(self) | {"held": None}
+        return vars(self) | {"held": None, "fingerprints": {}}
 
     @property
     def is_in_worker(self) -> bool:

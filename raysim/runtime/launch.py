@@ -194,7 +194,7 @@ def run_or_resume(simulation: Simulation, folder: str | Path, *, progress: bool 
     complete = status["status"] == "finished" and simulation.rounds <= status["round"]
     if complete or status["status"] == "diverged":
         simulation = same_experiment.experiment(place, with_absolute_paths(simulation))
-        resuming.require_same_files(place, simulation, {})
+        resuming.require_same_files(place, simulation)
         return None
     return resume(place, simulation, progress=progress)
 

@@ -118,8 +118,18 @@ def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bo
 
 
 def holds(place: Path | str, simulation: Simulation) -> bool:
-    """Return whether a folder holds a run of this experiment."""
-    return has_run(place) and not identity.changed_fields(reading.read_experiment(place), simulation, place)
+    """Return whether a folder holds a run of this experiment, whose data may be copies of the run's files."""
+    if not has_run(place):
+        return False
+    text = reading.read_experiment(place)
+    if not identity.changed_fields(text, simulation, place):
+        return True
+    try:
+        same_experiment.require_same_experiment(text, simulation, place)
+        resuming.require_same_files(place, simulation)
+    except ConfigError:
+        return False
+    return True
 
 
 def free_slug(root: Path | str, slug: str, seed: int, first: Callable[[Path | str], Simulation]) -> str:
@@ -141,13 +151,11 @@ def free_slug(root: Path | str, slug: str, seed: int, first: Callable[[Path | st
     return next(name for name in names if is_free(inside(root, f"{name}-{seed}")))
 
 
-def read_ended_run(
-    simulation: Simulation, place: Path | str, known: resuming.FingerprintCache
-) -> pd.DataFrame:
+def read_ended_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     """Return the metrics of a finished run, with a warning if its data have changed."""
     require_same(simulation, place)
     try:
-        resuming.require_same_files(place, simulation, known)
+        resuming.require_same_files(place, simulation)
     except ConfigError:
         warnings.warn(
             "The data files have changed since the study ran. For new results, run it with fresh=True.",
@@ -157,11 +165,11 @@ def read_ended_run(
     return metrics_table(reading.read_metrics(place), is_personal(simulation))
 
 
-def _reuse_run(simulation: Simulation, place: Path | str, known: resuming.FingerprintCache) -> pd.DataFrame:
+def _reuse_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     """Return the metrics of a finished run in place of running it, which needs the same data."""
     require_same(simulation, place)
     try:
-        resuming.require_same_files(place, simulation, known)
+        resuming.require_same_files(place, simulation)
     except ConfigError as error:
         raise ConfigError(
             f"{error} To read the finished runs, use --ended (in Python Study.read). {_CURE}"
@@ -206,14 +214,13 @@ def _last_manifest(place: Path | str) -> dict[str, Any]:
 def metrics(
     simulation: Simulation,
     place: Path | str | None,
-    known: resuming.FingerprintCache,
     loggers: Loggers,
     runner: Runner,
 ) -> pd.DataFrame:
     """Return the metrics of a run: read them if it has finished, else resume or start it."""
     if place is not None and has_run(place):
         if state(place) in ENDED:
-            return _reuse_run(simulation, place, known)
+            return _reuse_run(simulation, place)
         require_same(simulation, place)
     return run_in_folder(runner, simulation, place, loggers)
 

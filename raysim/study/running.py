@@ -15,7 +15,6 @@ from raysim.core.plugin import ConfigError
 from raysim.core.warning_categories import ResultWarning
 from raysim.report.headline import caution, intended_column
 from raysim.report.job_events import PhaseChanged, Planned
-from raysim.runtime.folder.resuming import FingerprintCache
 from raysim.runtime.jobs.hardware import ManyRuns
 from raysim.runtime.jobs.reporting import notify, report, report_start
 from raysim.runtime.jobs.runner import Runner
@@ -69,7 +68,6 @@ def read_results(plan: StudyPlan) -> StudyResults:
     plan = replace(plan, cells={**plan.cells, **complete_cells(plan, list(plan.variants()))})
     _warn_of_global_model(plan)
     runs: dict[str, list[pd.DataFrame]] = {}
-    known: FingerprintCache = {}
     planned = plan.list_runs()
     for label, name, simulation in planned:
         place = run_folders.inside(root, name)
@@ -77,7 +75,7 @@ def read_results(plan: StudyPlan) -> StudyResults:
         if state not in run_folders.ENDED:
             notify(f"{label}, seed {simulation.seed}: left out: {state}")
             continue
-        table = run_folders.read_ended_run(simulation, place, known)
+        table = run_folders.read_ended_run(simulation, place)
         table.attrs["seed"] = simulation.seed
         runs.setdefault(label, []).append(table)
         notify(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")

@@ -13,7 +13,6 @@ from raysim.report import units
 from raysim.report.headline import headline
 from raysim.report.job_events import Ranked, RunsEnded
 from raysim.report.tables import has_diverged
-from raysim.runtime.folder import resuming
 from raysim.runtime.jobs.calls import error_text
 from raysim.runtime.jobs.reporting import report
 from raysim.runtime.jobs.runner import Runner
@@ -56,7 +55,6 @@ class StudyRuns:
         self._is_tuned = is_tuned
         self._code = code
         self._reasons: set[str] = set()
-        self._known: resuming.FingerprintCache = {}
         self._tables: dict[str, dict[int, pd.DataFrame]] = {label: {} for label in labels}
         self._errors: list[Exception] = []
 
@@ -81,7 +79,7 @@ class StudyRuns:
         try:
             with naming_variant(label):
                 is_stored = place and run_folders.state(place) in run_folders.ENDED
-                table = run_folders.metrics(named, place, self._known, self._loggers, runner)
+                table = run_folders.metrics(named, place, self._loggers, runner)
         except (ConfigError, DataError, CheckpointError):
             raise
         except Exception as error:

@@ -12,7 +12,7 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.core.warning_categories import InfrastructureWarning, ReproducibilityWarning
 from raysim.engine.machine import kernels
-from raysim.files import file_paths
+from raysim.files import file_paths, kept_inputs
 from raysim.runtime.earlier import corrections, reader_corrections
 from raysim.stored import checkpoint, manifest, origin, reading, same_experiment, storage
 from raysim.stored.checkpoint import Checkpoint
@@ -25,9 +25,6 @@ if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
 __getattr__ = old_names.names(__name__)
-
-FingerprintCache = dict[str, "dict[str, Fingerprint] | None"]
-"""Fingerprints of data by the fields that make them; None for data that cannot be read here."""
 
 
 # ---- data and network ------------------------------------------------------------------------------------------------
@@ -92,7 +89,7 @@ def warn_of_other_gpus(place: Path | str, then: Origin, now: dict[str, str]) -> 
         warnings.warn(f"The run in {place}: {changed}", ReproducibilityWarning, stacklevel=2)
 
 
-def require_same_files(place: Path | str, simulation: Simulation, known: FingerprintCache) -> None:
+def require_same_files(place: Path | str, simulation: Simulation) -> None:
     """Refuse an experiment whose data files have changed since a run was made with it.
 
     Files that cannot be read, as on another machine than the run's, are a warning. So is a corrected reader.
@@ -100,7 +97,6 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
     Args:
         place: the run's folder.
         simulation: the experiment.
-        known: fingerprints of data that were read before. New ones are added.
 
     Raises:
         ConfigError: which data changed.
@@ -111,6 +107,8 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
     parts = fields_without(simulation, ~(Effect.DATA | Effect.DRAWS))
     parts |= {"uplink": simulation.uplink, "devices": simulation.devices}  # attacks may change examples
     fields = origin.comparable_yaml(parts)  # all that ``Simulation.load`` and the clock depend on
+    kept = kept_inputs.CURRENT.get()
+    known = kept.fingerprints if kept else {}
     if fields not in known:
         known[fields] = _fingerprints(simulation)
     data = known[fields]
