@@ -73,6 +73,9 @@ def least_squares(along, seed=0):
         "predict": [scale * FAR],
         "target": TARGET,
         "noise": False,
+        # With one client, seeds 0 to 2 happen to be slow: at batch 32 and learning rate 0.8 they take 21.8 steps,
+        # whereas the mean of 60 seeds is the exact 19.5.
+        "seeds": 3 if by_cohort else 8,
     }
     return rs.tuning.regimes(experiment, along=along, over=[LR], trials=11, **block), scale
 
