@@ -21,7 +21,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.ray]
 def test_time_is_shared_by_seeds_and_so_is_a_short_folder(ray_session, tmp_path):
     slow = training(Counting(lr=0.1, pause=0.5, file=str(tmp_path / "starts")), rounds=1)
     begin = time.monotonic()
-    found = tuning.sweep(slow, {LR: [0.1]}, scheduler="asha", seeds=3, concurrent=1, folder=tmp_path / "s")
+    with pytest.warns(UserWarning, match="before a trial's last round, so it cannot act"):
+        found = tuning.sweep(
+            slow, {LR: [0.1]}, scheduler="asha", seeds=3, concurrent=1, folder=tmp_path / "s"
+        )
     assert 1.5 <= found.table()["wall_seconds"].iloc[0] <= time.monotonic() - begin
     assert (tmp_path / "s" / "tune" / "0-seed-0-to-2").is_dir()
 
