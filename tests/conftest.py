@@ -165,23 +165,13 @@ def own_network():
 
 
 @pytest.fixture(scope="session")
-def ray_session(pytestconfig):
+def ray_session():
     """A local Ray with four logical CPUs and no GPU."""
     import ray
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.chdir(
-            pytestconfig.rootpath
-        )  # its workers find the tests' parts there, whichever test starts it
-        ray.init(
-            address="local",
-            num_cpus=4,
-            num_gpus=0,
-            include_dashboard=False,
-            log_to_driver=False,
-            logging_level="ERROR",
-            object_store_memory=200_000_000,
-        )
+    from tests.shared_ray import start_shared_ray
+
+    start_shared_ray()
     yield
     ray.shutdown()
 

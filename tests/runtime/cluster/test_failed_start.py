@@ -14,6 +14,7 @@ from ray._private import services
 from raysim.core.plugin import ConfigError
 from raysim.runtime.cluster import local_ray
 from tests.processes import alive
+from tests.shared_ray import start_shared_ray
 
 pytestmark = [
     pytest.mark.slow,
@@ -38,6 +39,15 @@ record.write_text(" ".join(str(each.pid) for each in psutil.Process().parent().c
 raylet.wait()
 """
 """The first time, the agents of the real raylet get no CPU, so it gives up on them."""
+
+
+@pytest.fixture(scope="module", autouse=True)
+def restore_shared_ray():
+    """Later tests would otherwise get a Ray that starts by itself, with this machine's number of CPUs."""
+    was_running = ray.is_initialized()
+    yield
+    if was_running:
+        start_shared_ray()
 
 
 @pytest.fixture(autouse=True)
