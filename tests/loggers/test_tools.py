@@ -149,8 +149,10 @@ def test_tensorboard_refuses_urls():
 
 
 def test_two_runs_with_one_name_have_two_folders_of_events(tmp_path):
-    ids = [TensorBoard(str(tmp_path)).open(RunInfo("same")).id for _ in range(2)]
-    assert [Path(id).name for id in ids] == ["same", "same-2"]
+    runs = [TensorBoard(str(tmp_path)).open(RunInfo("same")) for _ in range(2)]
+    for run in runs:
+        run.close("finished", 0, {})
+    assert [Path(run.id).name for run in runs] == ["same", "same-2"]
 
 
 def test_a_deleted_mlflow_experiment_is_refused_before_the_run(tmp_path, monkeypatch):
