@@ -49,6 +49,8 @@ def check_training(ready: Prepared, clients: Clients | Arrivals, before: Server,
             UnusedFieldWarning,
             stacklevel=2,
         )
+    if sim.rule.personal and sim.rule.own_models and any(work.trains for work in clients.works):
+        return  # the clients' models are evaluated, and each has its own running statistics
     if (ready.channel.own_rule or is_users(sim.local.optimizer)) and _has_still_statistics(ready, after):
         warnings.warn(STILL_STATISTICS, TrainingWarning, stacklevel=2)
 
