@@ -45,7 +45,7 @@ def test_half_a_run_is_not_kept(several, tmp_path):
 
 def test_a_study_without_a_folder_ends(several):
     with pytest.raises(KeyboardInterrupt):
-        metrics(several[0], None, {}, None, Runner())
+        metrics(several[0], None, None, Runner())
 
 
 def test_noise_is_not_measured_on_half_a_run(several):
