@@ -16,6 +16,7 @@ from raysim.engine.host import Host
 from raysim.runtime.actors.actor_pool import ActorPool
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.actors.ray_fleet import RayFleet
+from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.laws.playing import play, play_interrupted
 from raysim.runtime.prepare import prepare
 from tests.experiments import digits, needs_of
@@ -76,7 +77,7 @@ class Fleets:
         if self.pool is None:
             self.pool = ActorPool(setup, Placement(actors=2, cpus_per_actor=0.1), lambda text: None, None)
         elif setup is not self.setup:
-            put = ray.put(setup)
+            put = ray.put(wrap_for_ray(setup))
             ray.get([actor.__ray_call__.remote(set_up, put) for actor in self.pool.actors])
         self.setup = setup
         return RayFleet(setup, self.pool)
