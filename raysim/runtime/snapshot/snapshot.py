@@ -54,9 +54,11 @@ class Snapshot:
         self.inputs: KeptInputs | None = None
         self.environment: dict[str, str] = {}
         self.host = os.uname().nodename
-        self.folder = os.getcwd()
+        self.folder = ""
+        with contextlib.suppress(FileNotFoundError):  # a notebook can outlive its working folder
+            self.folder = os.getcwd()
         self.arguments = list(sys.argv)
-        self.path = [os.path.abspath(folder) for folder in sys.path]
+        self.path = [os.path.normpath(os.path.join(self.folder, folder)) for folder in sys.path]
         self.log_level = logging.root.level
         self.shows_prints = False
 

@@ -107,3 +107,14 @@ def test_a_mapped_file_is_rewritten_during_a_run():
     sim.run(None, on_event=lambda _: write(0))
     with pytest.raises(rs.DataError, match=r"x\.npy changed"):
         sim.run(None, on_event=lambda _: write(1))
+
+
+def test_a_study_runs_after_its_working_folder_was_deleted(tmp_path, monkeypatch):
+    simulation = experiment(rs.data.Digits())
+    expected = simulation.run(None).metrics["loss"]
+    (tmp_path / "gone").mkdir()
+    monkeypatch.chdir(tmp_path / "gone")
+    monkeypatch.syspath_prepend("")  # as in a notebook
+    (tmp_path / "gone").rmdir()
+    [found] = rs.Study("study", {"one": simulation}).run(None).runs["one"]
+    assert found["loss"].iloc[-1] == expected.iloc[-1]
