@@ -151,8 +151,11 @@ class TestInAUsersOwnTrial:
     def test_the_example_on_the_page_of_sweeps(self, tmp_path, monkeypatch):
         monkeypatch.chdir(tmp_path)
         blocks = re.findall(r"```python\n(.*?)```", whole_text("sweeps.md"), re.S)
+        # An open-ended search that starts actors in each trial takes minutes.
+        blocks = [block.replace("num_samples=-1", "num_samples=1") for block in blocks]
         exec("\n".join(blocks), scope := {})
         assert scope["best"] == {"local.optimizer.lr": 0.3}
+        assert [trial.error for trial in scope["results"]] == [None]
 
     @pytest.mark.sample(1, of="in a user's trial")
     def test_a_group_that_is_too_small_is_named(self, tmp_path):
