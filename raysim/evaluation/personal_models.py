@@ -31,7 +31,7 @@ NO_STATISTICS = (
 
 def report_metrics(
     cohort: Cohort,
-    models: tuple[str, ...],
+    model: str,
     parts: tuple[str, ...],
     metrics: tuple[Metric, ...],
     rule: Rule,
@@ -41,7 +41,7 @@ def report_metrics(
 
     Args:
         cohort: the clients.
-        models: "own" for the model that the rule keeps for each client, "tuned" for the server's after local
+        model: "own" for the model that the rule keeps for each client, "tuned" for the server's after local
             training, "server" for that as it is.
         parts: sets of held-out examples.
         metrics: metrics to measure besides loss and accuracy.
@@ -49,12 +49,11 @@ def report_metrics(
         server: the server's parts, see ``Server.parts``.
     """
     after = Server.of(*server)
-    for model in sorted(models):  # measure "own" first, because training changes what clients keep
-        x = whole_models(cohort, model, rule, after)
-        ways = predictions(cohort, model, rule, after)
-        for part in parts:
-            for name, value_C in scores(cohort, x, part, metrics, ways).items():
-                cohort.report(key(model, part, name), value_C)
+    x = whole_models(cohort, model, rule, after)
+    ways = predictions(cohort, model, rule, after)
+    for part in parts:
+        for name, value_C in scores(cohort, x, part, metrics, ways).items():
+            cohort.report(key(model, part, name), value_C)
 
 
 def whole_models(cohort: Cohort, model: str, rule: Rule, server: Server) -> Tensor:

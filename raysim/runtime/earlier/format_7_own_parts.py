@@ -38,6 +38,19 @@ def wrong_in_format_7(sim: Simulation, has_statistics: bool) -> Iterator[str]:
     is_made_in_round = not any(isinstance(part, Optimizer) for part in vars(sim.rule).values())
     if is_made_in_round and any(each.__name__ in ("init", "step") for each in functions):
         yield "an optimiser that the rule makes may have lost its state, or counted steps that it skipped"
+    if _tuned_after_training(sim):
+        yield "the tuned models were measured with the state or the noise that the clients' own models had left"
+
+
+def _tuned_after_training(sim: Simulation) -> bool:
+    """Return whether ``personal_models`` uses up something that the tuned models need too."""
+    code = getattr(sim.rule.personal_models, "__code__", None)
+    if code is None or not {"own", "tuned"} <= set(sim.evaluation.models):
+        return False
+    trains = not {"train", "update"}.isdisjoint(code.co_names)
+    if sim.local.privacy is not None:
+        return trains or "gradient" in code.co_names
+    return trains and sim.local.keep_state
 
 
 def _wrong_steps(optimizer: Optimizer, is_local: bool, keeps: bool, has_statistics: bool) -> list[str]:

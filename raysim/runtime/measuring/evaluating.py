@@ -353,10 +353,12 @@ class Evaluator:
         ready = self.ready
         parts = tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
         plan = ready.plan_for(self.ids, server.round).after(server.round)
-        shared = models, parts, self.settings.metrics, ready.simulation.rule, *server.parts()
-        reports = self._ask_clients(
-            Exchange(personal_models.report_metrics, shared, plan, "none", measure=True)
-        ).reports
+        reports = {}
+        # Within one exchange, a model would go on from the state and the draws that another has left.
+        for model in models:
+            shared = model, parts, self.settings.metrics, ready.simulation.rule, *server.parts()
+            exchange = Exchange(personal_models.report_metrics, shared, plan, "none", measure=True)
+            reports |= self._ask_clients(exchange).reports
         place = np.argsort(plan.ids_C)
         numbers = []
         for model, part in itertools.product(models, parts):
