@@ -37,7 +37,7 @@ def agree(simulation, form=None, tolerance=1e-4, placement=CUDA):
     """The GPU trains, in this form, and gets the CPU's numbers."""
     there, ready, _ = run(simulation, placement)
     assert "GPU" in ready.device
-    assert form in (None, ready.form)
+    assert form in (None, ready.form), ready.form
     alone = simulation.replaced(execution=rs.Execution(form="loop")) if form else simulation
     close(there, run(alone, CPU)[0], tolerance)
 

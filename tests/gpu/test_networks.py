@@ -161,8 +161,8 @@ BUILT_IN = {
     "TwoLayer": (M.TwoLayer(), data()),
     "Widths": (M.Widths(M.MLP(), rates=(1, 0.5)), data()),
 }
-CHAINS = {"ByClient", "Custom", "DeepReLU", "Linear", "MLP", "TwoLayer", "Widths"}
-"""Networks of linear layers and activations alone."""
+CHAINS = {"ByClient", "DeepReLU", "Linear", "MLP", "TwoLayer", "Widths"}
+"""Each is an nn.Sequential of linear layers and activations alone."""
 
 
 @pytest.mark.sample(4)
