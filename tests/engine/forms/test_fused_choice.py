@@ -53,7 +53,9 @@ def test_auto(form, sim):
 
 def test_a_run_resumes_in_the_form_that_it_began_with(tmp_path, monkeypatch):
     """As one of a release whose compiled loops had no dropout and no residual connection."""
-    sim = experiment(perceptron(300, nn.Dropout(0.2), nn.Tanh(), blocks.residual(300)))
+    # The block is smooth, because rounding can put a ReLU's input on the other side of zero in the other form.
+    block = blocks.Block(lambda x, f: x + f(x).tanh(), nn.Linear(300, 300))
+    sim = experiment(perceptron(300, nn.Dropout(0.2), nn.Tanh(), block))
     with monkeypatch.context() as earlier:
         earlier.setattr(execution, "suits_fused", lambda *_: False)
         uninterrupted = sim.run(None)
@@ -61,4 +63,4 @@ def test_a_run_resumes_in_the_form_that_it_began_with(tmp_path, monkeypatch):
     assert same(rs.resume(tmp_path / "run", sim), uninterrupted)
     today = sim.run(None)
     assert not same(today, uninterrupted)
-    np.testing.assert_allclose(today.x_P, uninterrupted.x_P, atol=1e-4)
+    np.testing.assert_allclose(today.x_P, uninterrupted.x_P, atol=1e-6)
