@@ -6,6 +6,7 @@ import warnings
 
 import numpy as np
 import pytest
+from numpy.lib.npyio import NpzFile
 
 import raysim as rs
 from raysim.data.common import made_once
@@ -51,11 +52,12 @@ def test_each_caller_hears_the_warnings():
 
 
 def test_a_study_reads_once_to_run_and_once_to_be_read(file, tmp_path, monkeypatch, blank_figures):
-    opened = []
-    load = np.load
-    monkeypatch.setattr(np, "load", lambda path, **options: opened.append(path) or load(path, **options))
+    """It counts arrays, since the archive is also opened for its list of contents."""
+    names = []
+    read = NpzFile.__getitem__
+    monkeypatch.setattr(NpzFile, "__getitem__", lambda file, name: names.append(name) or read(file, name))
     study = rs.Study("s", {"a": experiment(rs.data.Npz(str(file)))}, seeds=3)
     for call in (study.run, study.read):
-        opened.clear()
+        names.clear()
         call(tmp_path / "s")
-        assert len(opened) == 1
+        assert sorted(names) == sorted(ARRAYS)
