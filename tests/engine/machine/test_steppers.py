@@ -12,7 +12,7 @@ from raysim.core.machine.cores import cores
 from raysim.core.server import Server
 from raysim.core.server_step import Stepper
 from raysim.engine.machine.steppers import SLICE, CoreStepper
-from raysim.engine.machine.threads import threads
+from raysim.engine.machine.threads import _job_pool, threads
 from raysim.engine.training.by_layer import with_layers
 from raysim.optimizers import SGD, Adagrad, Adam, AdamW, MaSS, Muon, Yogi
 from tests.experiments import digits
@@ -77,6 +77,7 @@ def test_a_run_takes_only_the_cores_that_it_has(width, given, asked, divided):
         cohort=1,
         rounds=1,
     )
+    _job_pool.cache_clear()  # only new threads are profiled
     names = set()
     threading.setprofile(lambda *_: names.add(threading.current_thread().name))
     try:

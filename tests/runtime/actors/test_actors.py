@@ -12,6 +12,7 @@ from torch import nn
 
 import raysim as rs
 from raysim.core.interfaces import DataError
+from raysim.engine.machine.threads import _job_pool
 from raysim.report.events import Warned
 from raysim.rules.client_models import adapt, begin
 from raysim.runtime.actors.ray_fleet import RayFleet
@@ -59,6 +60,7 @@ def test_probes_measure_the_same(on_two):
 def test_the_server_steps_on_no_more_cores_than_its_actors_have(on_two):
     rule = rs.rules.Averaging(rs.optimizers.Adam(lr=0.01))
     sim = digits(model=rs.models.MLP(hidden=(8192,)), rule=rule, cohort=2, rounds=2)
+    _job_pool.cache_clear()  # only new threads are profiled
     names = set()
     threading.setprofile(lambda *_: names.add(threading.current_thread().name))
     try:
