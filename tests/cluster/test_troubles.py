@@ -154,10 +154,14 @@ def status(folder):
 
 
 def require_true_status(work, least):
-    folder = {"run": work.folder, "compare": f"{work.folder}/slow-0"}.get(work.command)
-    if folder:
+    """A study's runs train side by side, so only one of them is sure to have reached the tripwire."""
+    if work.command not in ("run", "compare"):
+        return
+    folders = [file.parent for file in (work.project / "results").rglob("run.json")]
+    for folder in folders:
         assert status(folder)["status"] in ("stopped", "finished")
-        assert status(folder)["round"] == checkpoint.last_round(folder) >= least
+        assert status(folder)["round"] == (checkpoint.last_round(folder) or 0)
+    assert max(status(folder)["round"] for folder in folders) >= least
 
 
 TROUBLES = {

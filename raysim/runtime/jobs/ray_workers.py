@@ -110,7 +110,10 @@ class RayPool(Pool[_Slot]):
 
         thread = threading.Thread(target=end, daemon=True)
         thread.start()
-        thread.join(GRACE)  # Ray does not return while it looks for a head that is gone
+        # Ray does not return while it looks for a head that is gone. After a signal, the job must still have time
+        # to record that its runs have stopped.
+        seconds_left = max(1.0, self._deadline - self.now())
+        thread.join(min(GRACE, seconds_left))
 
     def _live_nodes(self) -> set[str]:
         return {node["NodeID"] for node in ray.nodes() if node["Alive"]}
