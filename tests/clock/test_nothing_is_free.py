@@ -106,8 +106,13 @@ def test_rules(rule, beneath):
     encodes = isinstance(
         rule, (rs.rules.MajorityVote, rs.rules.SparseLoCo, rs.rules.StreamingDiLoCo, rs.rules.Scaffnew)
     )
+    up, down = beneath.up, sum(beneath.down.values())
+    if isinstance(rule, rs.rules.DESLOC) and rule.compressor is not None:
+        # Everything travels in 16 bits, except the models that workers receive.
+        models = 32 * CLIENTS * simulation.rounds * sum(weights.numel() for weights in network().parameters())
+        up, down = up / 2, models + (down - models) / 2
     if not (encodes or rule.own_models or isinstance(rule, rs.rules.LocalOnly)):
-        assert (last["bits_up"], last["bits_down"]) == (beneath.up, sum(beneath.down.values()))
+        assert (last["bits_up"], last["bits_down"]) == (up, down)
 
 
 @pytest.mark.sample(3)
