@@ -55,6 +55,17 @@ class LocalSteps:
                 self._move(centre, self._rates[0], -1), second, 2
             )  # along the edge of divergence
             yield from filter(self.is_safe, [self._move(centre, second, times * DOUBLE) for times in (2, 3)])
+        yield from self._switch_on(centre)
+
+    def _switch_on(self, centre: Point) -> Iterator[Point]:
+        """Yield the middle and the upper end of each logarithmic range whose field is 0, which no factor can leave.
+
+        Otherwise a method would stay its own special case because that was lucky on the first seed.
+        """
+        for path, axis in self._axes.items():
+            if axis.is_logarithmic and centre[path] == 0:
+                for position in ((axis.low + axis.high) / 2, axis.high):
+                    yield centre | {path: axis.nearest(position, 0)}
 
     def higher_rates(self, centre: Point, doublings: Sequence[float]) -> Iterator[Point]:
         """Yield the first learning rate doubled so many times, alone and with half the second, short of divergence.

@@ -80,6 +80,22 @@ def test_a_noisy_search_backs_away_from_divergence():
     assert not sweep.missing()
 
 
+@pytest.mark.parametrize(
+    ("rule", "path"),
+    [
+        (FEDPROX, "rule.mu"),
+        (rs.rules.Leader(pull=0.1), "rule.pull"),
+        (rs.rules.FedAvgM(), "rule.server.momentum"),
+    ],
+)
+def test_a_noisy_search_switches_on_a_field_that_only_harms_the_first_seed(rule, path):
+    def loss(point, seed):
+        effect = point[path] / (point[path] + 0.1)
+        return bowl(point) * (3 - 2 * effect if seed else 1 + effect)
+
+    assert searched(loss, rule).search.state.winner[path] >= 0.1
+
+
 @pytest.mark.parametrize("written", [{"trials": 14}, {"recheck": 2}])
 def test_written_numbers_leave_no_room_for_refinement(written):
     sweep = searched(moving_cliff, **written)
