@@ -82,12 +82,14 @@ class OwnPart:
         thing: the function, class or array.
         is_class: it is the part itself, not the value of a field.
         by_name: its name and fields are enough to build it again.
+        instance: the object of that class, if it is the part itself.
     """
 
     where: str
     thing: Any
     is_class: bool = False
     by_name: bool = True
+    instance: Plugin | None = dataclasses.field(default=None, compare=False)
 
     @property
     def path(self) -> str | None:
@@ -108,7 +110,9 @@ def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
         and foreign
         and (isinstance(plugin, (OwnCode, *part_types())) or _extends_settings(type(plugin)))
     ):
-        yield OwnPart(where, code_of(type(plugin)), is_class=True, by_name=rebuilt_by_name(plugin))
+        yield OwnPart(
+            where, code_of(type(plugin)), is_class=True, by_name=rebuilt_by_name(plugin), instance=plugin
+        )
     for name, hint in field_types(type(plugin)).items():
         value, path = getattr(plugin, name), f"{where}.{name}" if where else name
         if Opaque in getattr(hint, "__metadata__", ()) and not _is_plain(value):

@@ -59,6 +59,7 @@ _FIRST_HOMES = {
 
 _NAMES: ContextVar[Mapping[str, str]] = ContextVar("names", default=MappingProxyType({}))
 _OF_ARRAYS: ContextVar[dict[int, tuple[Any, str]] | None] = ContextVar("of arrays", default=None)
+_GIVEN: ContextVar[tuple[tuple[Any, str], ...]] = ContextVar("given", default=())
 
 
 @contextlib.contextmanager
@@ -71,12 +72,25 @@ def hash_arrays_once() -> Iterator[None]:
         _OF_ARRAYS.reset(token)
 
 
+@contextlib.contextmanager
+def use_fingerprints(given: Iterable[tuple[Any, str]]) -> Iterator[None]:
+    """Within the context each of these objects has the fingerprint beside it, which another process has computed."""
+    token = _GIVEN.set(tuple(given))
+    try:
+        yield
+    finally:
+        _GIVEN.reset(token)
+
+
 def fingerprint(value: Any) -> str:
     """Return what a value is and a digest of what it holds.
 
     Equal values have equal fingerprints in every process. Files and random generators that code may depend on are not
     covered.
     """
+    for thing, text in _GIVEN.get():
+        if thing is value and not _NAMES.get():
+            return text
     if isinstance(value, Named):
         names = fingerprint(value.client_names).rpartition(" ")[2]
         return f"{fingerprint(value.without_names())} names:{names}"

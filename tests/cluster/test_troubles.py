@@ -50,16 +50,6 @@ def arm(home, work):
     (home / "armed").write_text(str({"actors": HALF // 2, "pbt": HALF - 4}.get(work.name, HALF)))
 
 
-def arm_for_loss(home, work):
-    """A study's lost run may continue in the other run's process, so the tripwire counts in a file.
-
-    Its global counter would have moved there, and raysim refuses to resume a run whose variables have changed.
-    """
-    arm(home, work)
-    if work.name == "study":
-        (home / "steps").touch()
-
-
 def no_workers_yet(work, home):
     with cloud(home) as there, on(there, work) as command:
         assert command.wait(LIMIT) == 0
@@ -79,7 +69,7 @@ def own_disks(work, home):
 
 
 def node_replaced(work, home):
-    arm_for_loss(home, work)
+    arm(home, work)
     if work.name not in ON_ONE_WORKER:
         (home / "disk").write_text(str(work.project))
     with cloud(home) as there, on(there, work) as command:
@@ -89,7 +79,7 @@ def node_replaced(work, home):
 
 
 def node_lost_for_good(work, home):
-    arm_for_loss(home, work)
+    arm(home, work)
     apart = [f"placement.cpus_per_actor={NODE}", "placement.wait=2"] if work.name == "actors" else []
     with cloud(home, started=2) as there, on(there, work, *apart) as command:
         worker = held(home, command)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pandas as pd
 
+from raysim import spec
 from raysim.core.common.equality import same
 from raysim.files import file_paths
 from raysim.loggers.logger import RunInfo
@@ -28,6 +29,7 @@ from raysim.runtime.listeners.telemetry import Telemetry, name_of
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, reading, storage
 from raysim.stored.manifest import STATUS
+from raysim.user_code.fingerprint import fingerprint, use_fingerprints
 from raysim.user_code.header import missing_parts
 
 
@@ -70,8 +72,10 @@ def _run_on_worker(
     # Runs with one seed, data set and partition share their prepared data.
     affinity = simulation.seed, type(simulation.data), ascii(simulation.partition)
     name = f"the run {run_name(place, simulation)}"
+    sent = simulation.replaced(loggers=())
+    prints = {where: fingerprint(code) for where, code in _own_code(sent).items()}
     try:
-        train = functools.partial(_train, simulation.replaced(loggers=()), text, absolute, is_new)
+        train = functools.partial(_train, sent, text, prints, absolute, is_new)
         table = runner.call(train, affinity, name)
     except owner.Superseded:
         raise
@@ -94,8 +98,20 @@ def _run_on_worker(
     return table
 
 
-def _train(simulation: Simulation, text: str, place: Path | str | None, is_new: bool) -> pd.DataFrame:
-    """The folder shows how far an earlier attempt has come."""
+def _own_code(simulation: Simulation) -> dict[str, object]:
+    """Return the user's code that a run's folder has fingerprints of, by its place in the experiment."""
+    parts = [part for part in spec.own_parts(simulation) if callable(part.thing)]
+    return {part.where: part.thing if part.by_name else part.instance for part in parts}
+
+
+def _train(
+    simulation: Simulation, text: str, prints: dict[str, str], place: Path | str | None, is_new: bool
+) -> pd.DataFrame:
+    """The folder shows how far an earlier attempt has come.
+
+    A worker records and compares the code by ``prints``, the fingerprints in the job's process. Its own would depend on
+    what its earlier runs have left in the user's counters and caches.
+    """
     from raysim.runtime.cluster.driver_disk import place_from_here  # imports Ray
 
     if place is not None and calls.driver:
@@ -114,7 +130,8 @@ def _train(simulation: Simulation, text: str, place: Path | str | None, is_new: 
         listeners.on_event(event)
         return STOP if calls.STOPPING.is_set() else None
 
-    with Listeners() as listeners:
+    given = [(code, prints[where]) for where, code in _own_code(simulation).items() if where in prints]
+    with use_fingerprints(() if is_back else given), Listeners() as listeners:
         listeners.add(RunProgress(simulation.rounds, False))  # for its warnings
         telemetry = calls.driver and Telemetry(name_of(place, simulation.name))
         outcome = conduct(simulation, place, has_begun, EventLog(watch), telemetry)
