@@ -29,7 +29,7 @@ from typing_extensions import NotRequired, TypedDict
 from raysim.core.plugin import ConfigError
 from raysim.stored import storage
 
-FORMAT = 8
+FORMAT = 9
 """Version of manifest.json, which identifies the release. The first wrote none, the second 2, and so on."""
 
 LARGEST = 10**30

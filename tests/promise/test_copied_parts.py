@@ -20,7 +20,7 @@ from tests.rules.test_laws import EXAMPLES, FEW
 
 HERE = Path(__file__).parent
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13"]
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13", "875deda4"]
 CORRECTED = {("d55aaed", "MajorityVote")}  # votes on numbers that are exactly zero
 
 

@@ -46,6 +46,7 @@ MISREAD = {
     "81c7064e": (),
     "7c846e47": (),
     "19c3fe13": (),
+    "875deda4": (),
 }
 NO_SHAPES = [
     ("d55aaed", "npz"),

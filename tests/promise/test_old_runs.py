@@ -24,7 +24,7 @@ from tests.promise import make_runs
 from tests.promise.old_ends import resumed
 
 HERE = Path(__file__).parent
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13"]
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13", "875deda4"]
 pytestmark = pytest.mark.filterwarnings(
     "ignore:.*The run began on other hardware or libraries"
 )  # other CPUs, other builds
