@@ -34,6 +34,7 @@ from raysim.data.own_function import OwnData, as_data
 from raysim.data.partitions import ByGroup
 from raysim.data.partitions.names import with_names
 from raysim.data.partitions.partitioner import as_partition
+from raysim.data.partitions.shared import find_shared, pool_examples, share_pool
 from raysim.data.partitions.shifted import apply_shift, shifts_in
 from raysim.data.public import Public, as_public, split_rest, with_public
 from raysim.data.pytorch import own_items
@@ -403,6 +404,9 @@ def _share_examples(sim: Simulation, dataset: Dataset) -> tuple[Shards, AnyOrder
             f"{len(empty)} of {shards.number} clients have no examples (client {empty[0]} first). Use fewer "
             "clients, more data, or a more even partition (a larger alpha, min_examples=1)."
         )
+    if shared := find_shared(sim.partition):
+        pool, order = hold_out(sim.evaluation, *pool_examples(order), dataset.y_train, sim.seed)
+        return share_pool(pool, shards.number, shared.independent), order
     shards, order = hold_out(sim.evaluation, shards, order, dataset.y_train, sim.seed)
     return with_names(shards, order, sim.partition), order
 

@@ -35,6 +35,13 @@ def test_a_network_with_dropout(fleets):
     laws.assert_same_on_actors(sim, fleets)
 
 
+def test_workers_of_unequal_speed_that_share_their_examples(fleets):
+    local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=3, batch_size=8, work="equal time")
+    devices = rs.Devices(step_seconds=1.0, speed=rs.devices.LogNormal(sigma=0.5))
+    sim = laws.late(rs.rules.EASGD(), local, partition=rs.partitions.Shared(7), devices=devices)
+    laws.assert_same_on_actors(sim, fleets)
+
+
 def test_kinds_of_client(fleets):
     rule = rs.rules.Scaffold()
     model = rs.models.Widths(rs.models.MLP((8,)), rates=(1, 0.5))

@@ -101,6 +101,7 @@ class Clients(Ledger):
         dataset: the experiment's data, from which ``public`` comes.
         initial_models: computes the result of ``initial``.
         held_sums: where ``observed_model`` leaves its mean; None to fetch it at once.
+        share_examples: whether all clients draw from the whole training set (``partitions.Shared``).
         model: the initial module, its function and the layout of its rows, from which ``module`` makes copies.
     """
 
@@ -130,6 +131,7 @@ class Clients(Ledger):
         self.held_sums: HeldSums | None = None
         self.model: tuple[nn.Module, NetworkFunction, Layout] | None = None
         self.dataset: Dataset | None = None
+        self.share_examples = False
         self._progress = ServerWork(channel.seed, plan.round)
         self.initial_models: Callable[[int], Tensor] | None = None
         self._names = MessageNames()

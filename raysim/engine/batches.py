@@ -19,6 +19,7 @@ from torch import Tensor
 from raysim.core import streams
 from raysim.core.local import Local
 from raysim.engine.examples.computed_order import shuffled_at
+from raysim.engine.examples.shared_examples import ExampleSequences
 from raysim.engine.machine import gpu_memory
 from raysim.engine.round_plan import Shards
 from raysim.network.batch import Batch
@@ -26,6 +27,9 @@ from raysim.network.step_keys import StepKeys
 
 MASKS_AHEAD = 1 << 24
 """Numbers of dropout's masks that a GPU keeps for later steps. Larger masks take longer than their launches anyway."""
+
+Positions = tuple[Tensor, Tensor]
+"""Each client's positions in the training set, padded to the largest client, and which are real: [C, B] each."""
 
 
 @dataclass
@@ -98,6 +102,7 @@ class Batches:
         keys: give each batch a random key, which network and objective take as the sign that clients train.
         draws: whether network or objective use the key, so that each step needs its own.
         steps_C: local steps of each client; None for those of ``local``.
+        sequences: what the clients read next, if they share the training set.
     """
 
     def __init__(
@@ -110,8 +115,11 @@ class Batches:
         keys: bool = False,
         draws: bool = True,
         steps_C: np.ndarray | None = None,
+        sequences: ExampleSequences | None = None,
     ) -> None:
+        assert (sequences is None) == (examples.shards.sharing is None)
         self.examples = examples
+        self.sequences = sequences
         self.key_C = key_C.cpu()
         self._step_keys: StepKeys | None = None
         self.size_C = examples.shards.sizes_N[ids_C]
@@ -128,10 +136,15 @@ class Batches:
         self.at_once = local.batch_size if local.accumulate > 1 else None
         """Examples that pass through the network together, if a step has several batches; ``at`` returns them all."""
         batch = min(int(sizes.max()), local.examples_per_step or int(sizes.max()))
+        self._largest = batch
         self.width = width or batch
         self._fixed: Batch | None = None
         self.weight_CKB: Tensor | None = None
-        self.index_KCB = self._index(local, start, padded=self._has_padding() or self.width != batch)
+        padded = self._has_padding() or self.width != batch
+        if sequences is None:
+            self.index_KCB = self._index(local, start, padded)
+        else:
+            self.index_KCB = self._shared_index(sequences, padded)
         if not examples.in_memory:
             self.index_KCB = self.index_KCB.cpu()
         self.trials = 1
@@ -146,6 +159,12 @@ class Batches:
             return bool((self.size_C < self.width).any())
         return bool((self.size_C != self.width).any() if self.full else (self.size_C % self.width).any())
 
+    @property
+    def reachable_C(self) -> np.ndarray:
+        """The number of examples from which each client's batches come."""
+        sharing = self.examples.shards.sharing
+        return self.size_C if sharing is None or self.full else np.full_like(self.size_C, sharing.examples)
+
     def part(self, a: int, b: int, width: int | None = None) -> Batches:
         """The batches of clients a..b-1, with as many steps and examples as these need, or with this width."""
         part = copy.copy(self)
@@ -156,6 +175,7 @@ class Batches:
         part.size_C = self.size_C[a:b]
         part.steps_C = self.steps_C[a:b]
         part.key_C = self.key_C[a:b]
+        part.sequences = self.sequences and self.sequences.of(slice(a, b))
         part.steps, part.width = (
             int(part.steps_C.max(initial=0)),
             width or min(self.width, int(part.size_C.max())),
@@ -200,6 +220,15 @@ class Batches:
         later.next = lambda: None  # the next block's places are not known yet
         return later
 
+    def reading(self, sequences: ExampleSequences) -> Batches:
+        """The same steps, for clients that share the training set and are at other places in their sequences."""
+        other = copy.copy(self)
+        other.sequences = sequences
+        index_KCB = other._shared_index(sequences, padded=self.weight_CKB is not None)
+        other.index_KCB = index_KCB.to(self.index_KCB.device)
+        other.next = lambda: None  # the next block's places are not known yet
+        return other
+
     def repeated(self, times: int) -> Batches:
         """The same batches with every client repeated, its copies one after the other."""
         if times == 1:
@@ -208,6 +237,7 @@ class Batches:
         repeated.size_C = self.size_C.repeat(times)
         repeated.steps_C = self.steps_C.repeat(times)
         repeated.key_C = self.key_C.repeat_interleave(times, 0)
+        repeated.sequences = self.sequences and self.sequences.of(np.arange(len(self.size_C)).repeat(times))
         repeated.index_KCB = self.index_KCB.repeat_interleave(times, 1)
         if self.weight_CKB is not None:
             repeated.weight_CKB = self.weight_CKB.repeat_interleave(times, 0)
@@ -259,6 +289,27 @@ class Batches:
             self.weight_CKB = (valid_CKB / valid_CKB.sum(-1, keepdim=True)).to(torch.float32)
             chosen_KCB = chosen_KCB * valid_KCB
         return torch.as_tensor(chosen_KCB + start_1C1).contiguous()
+
+    def _shared_index(self, sequences: ExampleSequences, padded: bool) -> Tensor:
+        """As ``_index``, for clients that share the training set. Batches have the sizes that a fixed shard gives."""
+        share = sequences.sharing.share
+        batch = self._largest
+        step_K1 = np.arange(1 if self.full else self.steps)[:, None]
+        column_B = np.arange(self.width)
+        if self.filled:
+            before_K1 = step_K1 * batch
+            size_K1 = np.full_like(step_K1, batch)
+        else:
+            epoch_K1, number_K1 = np.divmod(step_K1, -(-share // batch))
+            before_K1 = epoch_K1 * share + number_K1 * batch
+            size_K1 = np.minimum(batch, share - number_K1 * batch)
+        valid_KB = column_B < size_K1
+        device = self.examples.device
+        if padded:
+            weight_KB = torch.from_numpy(valid_KB / size_K1).to(device, torch.float32)
+            self.weight_CKB = weight_KB.expand(len(self.size_C), -1, -1).contiguous()
+        offset_KB = before_K1 + column_B * valid_KB
+        return torch.from_numpy(sequences.at(offset_KB[:, None])).to(device)
 
     def _in_epochs(self, local: Local, first_C: np.ndarray, order_C: Tensor) -> np.ndarray:
         """Return the positions of every step's examples in their client's data, [K, C, B]; 0 for padding.
@@ -354,20 +405,40 @@ class Batches:
         return Batch(x, y, weight, at_once=self.at_once)
 
 
-def whole(examples: ShardedSet, ids_C: np.ndarray, shards: Shards | None = None) -> Batch:
+def own_positions(shards: Shards, ids_C: np.ndarray, sequences: ExampleSequences | None = None) -> Positions:
+    """Return the positions of all examples of each client.
+
+    Args:
+        shards: the clients' examples.
+        ids_C: the clients.
+        sequences: what they read next, if they share the training set. Each then has its share of the current epoch.
+    """
+    assert (sequences is None) == (shards.sharing is None)
+    if sequences is not None:
+        index_CB = torch.from_numpy(sequences.epoch_shares())
+        return index_CB, torch.ones_like(index_CB, dtype=torch.bool)
+    start = torch.from_numpy(shards.start_N[ids_C])[:, None]
+    size = torch.from_numpy(shards.sizes_N[ids_C])[:, None]
+    place = torch.arange(int(size.max()))
+    valid_CB = place < size
+    return start + torch.where(valid_CB, place, 0), valid_CB
+
+
+def whole(
+    examples: ShardedSet,
+    ids_C: np.ndarray,
+    shards: Shards | None = None,
+    sequences: ExampleSequences | None = None,
+) -> Batch:
     """All examples of each client as one batch, padded to the largest client.
 
     Args:
         examples: the training set, followed by held-out examples.
         ids_C: the clients.
         shards: the clients' examples; None for those that they train on.
+        sequences: see ``own_positions``.
     """
-    shards = shards or examples.shards
-    start = torch.from_numpy(shards.start_N[ids_C])[:, None]
-    size = torch.from_numpy(shards.sizes_N[ids_C])[:, None]
-    place = torch.arange(int(size.max()))
-    valid_CB = place < size
-    place_CB = start + torch.where(valid_CB, place, 0)
+    place_CB, valid_CB = own_positions(shards or examples.shards, ids_C, sequences)
     # A last client without examples would be at one past the last.
     x, y = examples.at(place_CB.clamp_(max=len(examples.y) - 1))
     if bool(valid_CB.all()):

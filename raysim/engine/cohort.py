@@ -11,7 +11,7 @@ import math
 import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import torch
@@ -30,8 +30,9 @@ from raysim.core.optimizer_calls import (
 from raysim.core.own_code import UNKNOWN_STEP_SIZE
 from raysim.core.plugin import ConfigError, Schedule, counts_steps
 from raysim.core.warning_categories import TrainingWarning
-from raysim.engine.batches import Batches, whole
+from raysim.engine.batches import Batches, own_positions, whole
 from raysim.engine.client_state import ClientState
+from raysim.engine.examples.shared_examples import ExampleSequences
 from raysim.engine.examples.stored_order import order_keys, steps_before
 from raysim.engine.forms import accumulation
 from raysim.engine.forms.stacked_loss import form_for_loss
@@ -528,10 +529,12 @@ class Cohort:
     def _batches_of(self, phase: Phase) -> Batches:
         steps_C = phase.steps_of(self.host, self.ids_C)
         key_C = self._key_on_cpu("batches")
+        if phase.given is None and (sequences := self.sequences(self._part, phase.local, steps_C)):
+            return phase.batches(self.host, self.ids_C, key_C, sequences=sequences)
         if (
             self.host.local.privacy is None or phase.given is not None
         ):  # given examples are no client's secret
-            return phase.batches(self.host, self.ids_C, key_C, *self._place_in(phase, steps_C))
+            return phase.batches(self.host, self.ids_C, key_C, self._place_in(phase, steps_C))
         lots = self.batches(0, len(self))
         assert isinstance(lots, Lots)
         return Lots(lots.sampler, lots.place_C, steps_C, key_C)
@@ -601,6 +604,10 @@ class Cohort:
     def _resume_batches(self, batches: Batches, a: int, b: int) -> Batches:
         """Return the batches of clients a..b-1, resumed where each one stopped if ``Local.keeps_place`` holds."""
         host = self.host
+        if batches.sequences is not None:
+            if self._has_regular_rounds:
+                return batches
+            return batches.reading(cast("ExampleSequences", self.sequences()).of(slice(a, b)))
         if not host.local.keeps_place:
             return batches
         round_C = self.tasks.rounds(self.round, len(self))
@@ -608,6 +615,32 @@ class Cohort:
         ids_C = self.ids_C[a:b]
         order_C = order_keys(self.seed, ids_C) if batches.filled else None
         return batches.from_batch(host.local, host.examples.shards.start_N[ids_C], first_C[a:b], order_C)
+
+    @property
+    def _has_regular_rounds(self) -> bool:
+        """True if the round's number tells how many examples these clients have read."""
+        return self.tasks.steps_C is None and self.tasks.round_C is None
+
+    def sequences(
+        self, purpose: str = "", local: Local | None = None, steps_C: np.ndarray | None = None
+    ) -> ExampleSequences | None:
+        """What these clients read from the start of the round; None unless they share the training set.
+
+        Args:
+            purpose: names a training with epochs of its own.
+            local: its settings, if not those of the experiment.
+            steps_C: its steps, if not those of the round.
+        """
+        if self.host.examples.shards.sharing is None:
+            return None
+        local = local or self.local
+        steps_C = self.steps_C if steps_C is None else steps_C
+        sequences = self.host.sequences(local, self.round, self.ids_C, steps_C, purpose)
+        if sequences is None or self._has_regular_rounds:
+            return sequences
+        read_C = sequences.sharing.examples_per_round(local, steps_C)
+        round_C = self.tasks.rounds(self.round, len(self))
+        return replace(sequences, first_C=steps_before(self.state, round_C, read_C, self.device, purpose))
 
     def optimizer_state(self) -> dict[str, Tensor]:
         """The rows that the local optimiser keeps with ``Local.keep_state``, by name. They may be written.
@@ -725,8 +758,8 @@ class Cohort:
             return found
         return form.total_gradient(at, replace(self._all_examples(augment), normalises=True), weight_C)
 
-    def _all_examples(self, augment: bool) -> Batch:
-        batch = whole(self.host.examples, self.ids_C)
+    def _all_examples(self, augment: bool = False) -> Batch:
+        batch = whole(self.host.examples, self.ids_C, sequences=self.sequences())
         change = self.host.examples.augment
         if change is None or not augment:
             return batch
@@ -765,7 +798,7 @@ class Cohort:
         self._require_unprotected("a client's loss")
         self._count_pass(FORWARD, None)
         self.work.evaluates = True
-        return self.host.form.value(self._whole(at), whole(self.host.examples, self.ids_C))
+        return self.host.form.value(self._whole(at), self._all_examples())
 
     @torch.no_grad()
     def outputs(self, at: Tensor, x_N: Tensor) -> Tensor:
@@ -792,7 +825,8 @@ class Cohort:
         host.network.require_calls("Cohort.sum")
         given = RuleValues(values, host.network, host.module, (len(self), self.P), self._whole)
         key_C = self._key_on_cpu("sum")
-        sums, passes = sums_over_examples(host, self.ids_C, key_C, self._whole(at), function, given)
+        positions = own_positions(host.examples.shards, self.ids_C, self.sequences())
+        sums, passes = sums_over_examples(host, positions, key_C, self._whole(at), function, given)
         self._count_pass(FORWARD * passes, None)
         self.work.evaluates = True
         return sums
@@ -803,7 +837,8 @@ class Cohort:
         This takes no time.
         """
         self._require_unprotected("a client's labels")
-        return label_counts(self.host, self.ids_C, self.classes)
+        positions = own_positions(self.host.examples.shards, self.ids_C, self.sequences())
+        return label_counts(self.host, positions, self.classes)
 
     # ---- their data and messages -----------------------------------------------------------------------------
 
@@ -825,7 +860,7 @@ class Cohort:
         """
         self._require_unprotected("a client's examples themselves")
         self._by_hand()
-        batch = whole(self.host.examples, self.ids_C)
+        batch = self._all_examples()
         return replace(batch, x_CB=batch.x_CB.clone(), y_CB=batch.y_CB.clone()) if self.own else batch
 
     def count(self, trainings: float = 0, passes: float = 0.0) -> None:

@@ -30,6 +30,7 @@ from raysim.engine.batches import Batches
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.examples.file_array import CorpusArray, FileArray
 from raysim.engine.examples.measured_sets import TEST, EvalResults, MeasuredSets
+from raysim.engine.examples.shared_examples import ExampleSequences
 from raysim.engine.forms import FORMS, Form, Own, Plain
 from raysim.engine.forms.agreement import can_stack
 from raysim.engine.kinds import SERVER, Kinds
@@ -373,9 +374,26 @@ class Host:
             else:  # nothing reads them
                 key_C = torch.zeros(len(ids), dtype=torch.int64)
             keys = self.network.keyed or draws
-            drawn = Batches(self.local, self.examples, ids, key_C, self.width, keys, draws, steps[begin:last])
+            steps_C = steps[begin:last]
+            sequences = self.sequences(self.local, plan.round, ids, steps_C)
+            drawn = Batches(
+                self.local, self.examples, ids, key_C, self.width, keys, draws, steps_C, sequences
+            )
             self._drawn = DrawnBatches(plan.ids_C, begin, last, drawn)
         return self._part(self._drawn, plan, begin, end)
+
+    def sequences(
+        self, local: Local, round: int, ids_C: np.ndarray, steps_C: np.ndarray, purpose: str = ""
+    ) -> ExampleSequences | None:
+        """Return what clients read in a round, if all rounds have these steps; None unless they share the examples.
+
+        Each purpose has epochs of its own.
+        """
+        sharing = self.examples.shards.sharing
+        if sharing is None:
+            return None
+        key = int(streams.key(self.seed, "shared examples", purpose))
+        return sharing.sequences(local, key, ids_C, round * sharing.examples_per_round(local, steps_C))
 
     def _drawn_at_once(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
         """Return how many clients, from ``begin`` on, see ``DRAW`` examples together."""

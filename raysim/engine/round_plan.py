@@ -22,6 +22,7 @@ from raysim.core import streams
 from raysim.core.local import Local
 from raysim.core.plugin import at_round, counts_steps
 from raysim.engine.examples.computed_order import AnyOrder
+from raysim.engine.examples.shared_examples import Sharing
 from raysim.engine.step_sizes import Stretch
 
 
@@ -61,11 +62,13 @@ class Shards:
         held: examples that clients hold out of training, by purpose; they follow in the same arrays, again client after
             client.
         names_N: the names that the partition gives to the clients; None if it gives none.
+        sharing: set if all clients draw from all training examples. ``start_N`` then only divides these evenly.
     """
 
     start_N: np.ndarray
     held: Mapping[str, Shards] = field(default_factory=dict)
     names_N: np.ndarray | None = None
+    sharing: Sharing | None = None
 
     @property
     def number(self) -> int:
@@ -74,8 +77,8 @@ class Shards:
 
     @functools.cached_property
     def sizes_N(self) -> np.ndarray:
-        """Number of examples of each client."""
-        return np.diff(self.start_N)
+        """Number of examples of each client; in one epoch, if clients share them."""
+        return np.full(self.number, self.sharing.share) if self.sharing else np.diff(self.start_N)
 
     @functools.cached_property
     def _distinct(self) -> tuple[np.ndarray, np.ndarray]:
@@ -277,7 +280,7 @@ def plan_round(
     With ``neighbours``, blocks hold consecutive ids and are ordered by work only inside, for rules whose clients
     exchange messages with the clients next to them.
     """
-    sizes = shards.start_N[ids + 1] - shards.start_N[ids]
+    sizes = shards.sizes_N[ids]
     place, bounds = _split_cohort(len(ids), block, shares, neighbours)
     keys = [ids, -sizes]  # the last decides first
     if tasks.steps_C is not None:  # other numbers of steps never fall with the size
@@ -315,7 +318,7 @@ def plan_tasks(
 ) -> RoundPlan:
     """Return the plan of clients that started from different models; those of the same model are adjacent."""
     assert tasks.start_C is not None
-    sizes = shards.start_N[ids + 1] - shards.start_N[ids]
+    sizes = shards.sizes_N[ids]
     steps = local.steps_of(sizes) if tasks.steps_C is None else tasks.steps_C
     place, bounds = _split_cohort(len(ids), block, shares, neighbours=False)
     order = np.lexsort((ids, -sizes, tasks.start_C, -steps))[place]
@@ -334,8 +337,7 @@ def blocks_by_actor(plan: RoundPlan, local: Local, shards: Shards, actors: int) 
     blocks = len(plan.bounds) - 1
     if blocks <= actors:  # idle actors lie between the busy ones, which then share fewer GPUs and machines
         return list(itertools.pairwise(-(-a * blocks // actors) for a in range(actors + 1)))
-    sizes = shards.start_N[plan.ids_C + 1] - shards.start_N[plan.ids_C]
-    work = local.work_of(sizes, plan.tasks.steps_C)
+    work = local.work_of(shards.sizes_N[plan.ids_C], plan.tasks.steps_C)
     done = np.concatenate([[0], np.cumsum(work)])[plan.bounds].tolist()
 
     def cuts(most: int) -> list[int]:

@@ -9,8 +9,10 @@ from __future__ import annotations
 import torch
 from torch import Tensor
 
+from raysim.engine.batches import whole
 from raysim.engine.cohort import Cohort
 from raysim.engine.examples.measured_sets import CHUNK
+from raysim.engine.round_plan import Shards
 from raysim.network.function import FEW, NetworkFunction
 from raysim.network.running_statistics import PARTS
 
@@ -41,7 +43,9 @@ def moments(cohort: Cohort, x_P: Tensor, layer: str) -> Tensor:
         x_P: the whole model.
         layer: the layer whose inputs are measured.
     """
-    network, batch = cohort.host.network, cohort.data()
+    network, examples = cohort.host.network, cohort.host.examples
+    # The stored shards have each example once, also where clients share the training set.
+    batch = whole(examples, cohort.ids_C, Shards(examples.shards.start_N))
     there_CB = torch.ones(batch.x_CB.shape[:2], dtype=torch.bool, device=batch.x_CB.device)
     if batch.weight_CB is not None:
         there_CB = batch.weight_CB > 0

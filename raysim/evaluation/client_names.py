@@ -64,7 +64,7 @@ def _lists(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> list[Names
 
 def _owners(dataset: Dataset, shards: Shards) -> np.ndarray | None:
     """Return the owner of each client's examples, [N]; None unless each has one."""
-    if dataset.groups is None:
+    if dataset.groups is None or shards.sharing:
         return None
     owner_N = dataset.groups[shards.start_N[:-1]]
     alone = np.repeat(owner_N, shards.sizes_N) == dataset.groups[shards.start_N[0] : shards.start_N[-1]]

@@ -13,7 +13,7 @@ def label_skew(dataset: Dataset, shards: Shards, clients: Shards) -> np.ndarray 
     """Return the distance of each client's label distribution from that of all training examples, in [0, 1].
 
     This is the total variation distance ½ Σ_k |p_client(k) - p_all(k)| = 1 - Σ_k min(p_client(k), p_all(k)); None for
-    data without labels, or whose labels are read only when needed.
+    data without labels, or whose labels are read only when needed, and for clients that share their examples.
 
     Args:
         dataset: the data, sorted by client.
@@ -21,7 +21,12 @@ def label_skew(dataset: Dataset, shards: Shards, clients: Shards) -> np.ndarray 
         clients: the clients' examples to compare.
     """
     y_n = dataset.y_train
-    if isinstance(y_n, LazyArray) or y_n.ndim != 1 or not np.issubdtype(y_n.dtype, np.integer):
+    if (
+        shards.sharing
+        or isinstance(y_n, LazyArray)
+        or y_n.ndim != 1
+        or not np.issubdtype(y_n.dtype, np.integer)
+    ):
         return None
     K = max(dataset.outputs, int(y_n.max()) + 1)  # a single output means two classes
     trained_n = y_n[: int(shards.start_N[-1])]

@@ -108,11 +108,14 @@ def scores(
     x_CP = x.expand(len(cohort), -1) if x.dim() == 1 else x
     shards = cohort.host.examples.shards if part is None else cohort.held_out(part)
     size_C = torch.from_numpy(shards.sizes_N[cohort.ids_C])
+    sequences = cohort.sequences() if part is None else None
     pieces: dict[str, list[Tensor]] = {}
     a = 0
     while a < len(cohort):
         b = a + max(1, AT_ONCE // max(1, int(size_C[a:].max())))
-        batch = whole(cohort.host.examples, cohort.ids_C[a:b], shards)
+        batch = whole(
+            cohort.host.examples, cohort.ids_C[a:b], shards, sequences and sequences.of(slice(a, b))
+        )
         found = _batch_metrics(cohort, x_CP[a:b].contiguous(), batch, size_C[a:b], metrics, ways[a:b])
         for name, value_C in found.items():
             pieces.setdefault(name, []).append(value_C)

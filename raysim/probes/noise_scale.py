@@ -107,6 +107,8 @@ def _draw_batch(cohort: Cohort, key_C: Tensor, size: int) -> Batch:
         torch.from_numpy(value_N[cohort.ids_C]).to(key_C.device).unsqueeze(1)
         for value_N in (shards.start_N, shards.sizes_N)
     )
+    if shards.sharing:
+        start_C1, size_C1 = 0, shards.sharing.examples
     x_CB, y_CB = examples.at(start_C1 + streams.integers(key_C, np.iinfo(np.int64).max, size) % size_C1)
     if examples.augment:
         x_CB = examples.augment(x_CB, streams.key(key_C, "augment"))

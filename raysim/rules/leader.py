@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Annotated, Any, ClassVar, Literal
@@ -16,6 +17,7 @@ from raysim.channel.encoding import FLOAT
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count, NonNegative, Positive
 from raysim.core.server import Server
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.cohort import Cohort, Table
 from raysim.engine.terms import Pull, Term, proximal
 from raysim.experiment import Experiment
@@ -25,6 +27,9 @@ from raysim.rules.local_checks import training_loss
 
 Leaders = tuple[Tensor | Table | None, Tensor | None]
 """The leaders that clients follow during local steps: that of their group and the global one; None for no leader."""
+
+LOCKED = 20
+"""A run on fixed shards warns if the lead stays for so many rounds, and for half of all its rounds so far."""
 
 
 @dataclass(frozen=True)
@@ -41,11 +46,14 @@ class Leader(Rule):
       This follows the authors' code ("prox"). The poster's x ← x - η g(x) - λ (x - x̃_j) - λ_G (x - x̃) pulls from the
       start of the step; for plain SGD that is "objective" with λ / η.
     - "objective" (LGD in the theorems): clients minimise f_i(x) + λ/2 ‖x - x̃_j‖² + λ_G/2 ‖x - x̃‖².
-    - "both" (the authors' experiments): the pulls of "communication" before the next round's first step, and those of
-      "step" with λ / τ and λ_G / τ_G. With ``Local.epochs``, τ is the mean over all clients.
+    - "both" (the authors' code since 2021): the pulls of "communication" before the next round's first step, and those
+      of "step" with λ / τ and λ_G / τ_G. With ``Local.epochs``, τ is the mean over all clients.
 
     The authors' code scores a model by the mean of its last τ mini-batch losses, which is ``score="running"`` with
     ``window=1``. With equal losses the lowest id leads.
+
+    The authors' workers all draw from the whole training set, which is ``partitions.Shared``. On fixed shards a leader
+    can fit its own examples and keep the lead for good, so that no other client's data reach it. The run then warns.
 
     The evaluated model is the mean of all models after the round; no messages are sent for it. Metrics: ``leader`` and
     ``leader_loss``. With one local step and full batches this is LGD; ``groups=1`` has a single leader and no λ_G.
@@ -143,6 +151,8 @@ class Leader(Rule):
         first = np.lexsort((ids_G, loss_G))[0]
         clients.note("leader", ids_G[first])
         clients.note("leader_loss", loss_G[first])
+        if self.pull > 0 and clients.number > self.groups and not clients.share_examples:
+            server = _watch_leaders(server, ids_G)
         meets = self.global_pull > 0 and (server.round + 1) % self.global_every == 0
         top_P = rows_GP[first].clone()
         if self.global_link and clients.clock and (meets or self.groups == 1):
@@ -168,6 +178,23 @@ class Leader(Rule):
             return server.x_P, None if self.global_pull == 0 else server.x_P
         table = Table(server.state["leaders"], server.state["groups"].cpu().numpy())
         return table, server.state["global_leader"] if self.global_pull > 0 else None
+
+
+def _watch_leaders(server: Server, ids_G: np.ndarray) -> Server:
+    """Return the server with the round since which the groups have had these leaders, and warn if that is long."""
+    leaders = ids_G.tolist()
+    before, since = server.state.get("unchanged_leaders", ([], 0))
+    if leaders != before:
+        since = server.round
+    if server.round - since == max(LOCKED, since):
+        warnings.warn(
+            "The lead has stopped changing hands, for at least half of the run so far. On a fixed shard, a leader that "
+            "fits its own examples keeps the lowest loss, and the other clients' data never reach it. Leader SGD "
+            "assumes that all workers draw from the same data: use the partition Shared.",
+            TrainingWarning,
+            stacklevel=2,
+        )
+    return server.at(server.x_or_deferred, unchanged_leaders=(leaders, since))
 
 
 def groups_of(clients: int, groups: int) -> np.ndarray:

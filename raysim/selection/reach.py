@@ -87,7 +87,8 @@ class Reach:
             number: how many.
             repeats: whether a client can be drawn again.
         """
-        start_N = self.shards.start_N
+        shards = self.shards
+        start_N = np.arange(shards.number + 1) if shards.sharing else shards.start_N  # shares are equal
         example = start_N[0] + streams.integers(key, int(start_N[-1] - start_N[0]), TRIES * number).numpy()
         drawn = start_N.searchsorted(example, "right") - 1
         drawn = drawn if repeats else _distinct(drawn)

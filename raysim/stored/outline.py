@@ -5,6 +5,7 @@ data_outline.json has ``examples``, their shapes and types, and ``clients``, the
 
 from __future__ import annotations
 
+import functools
 import json
 import warnings
 from collections.abc import Mapping
@@ -96,13 +97,20 @@ def read_outline(place: Path | str) -> Outline | None:
     return None if content is None else json.loads(content)
 
 
+def _rows_of(shards: Shards, client: int) -> slice:
+    """Return a client's rows in the training set; a typical share, if clients share their examples."""
+    if shards.sharing:
+        return slice(client, shards.sharing.examples, shards.number)
+    return slice(*shards.start_N[client : client + 2])
+
+
 def clients_of(dataset: Dataset, shards: Shards, simulation: Experiment) -> ClientsOutline:
     """Return the outline of the clients of data that are sorted by client."""
     names_N = client_names(dataset, shards)
     roster = roster_of(dataset, shards, who_trains(simulation.evaluation, shards, simulation.seed))
     counts = None
     if isinstance(dataset.y_train, np.ndarray):  # other labels would have to be read one by one
-        counts = label_counts(dataset, shards.number, lambda c: slice(*shards.start_N[c : c + 2]))
+        counts = label_counts(dataset, shards.number, functools.partial(_rows_of, shards))
     return ClientsOutline(
         sizes=shards.sizes_N.tolist(),
         names=[] if names_N is None else [str(name) for name in names_N],

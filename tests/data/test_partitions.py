@@ -28,6 +28,7 @@ EXAMPLES = {
     LabelShards: [(7,), (1, 1), (250, 4)],
     SortedMix: [(7, 0.5), (1000, 0.3), (9, 0.0), (3, 1.0), (600, 0.95)],
     Sizes: [(7,), (1000, 2.0), (13, 0.0)],
+    partitions.Shared: [(7,), (1000, True)],
     ByGroup: [()],
     partitions.Rotated: [(IID(7),)],
     partitions.PermutedLabels: [(IID(7),)],

@@ -150,6 +150,16 @@ class Draws:
             key = streams.key(streams.key(self.seed, "across rounds", client, draw), "order", epoch)
             yield from ComputedOrder(len(self.clients[client].y), int(key))[:].tolist()
 
+    def shared_order(self, purpose, epoch):
+        """The order of all examples in an epoch, for clients that share them."""
+        key = streams.bits(streams.key(self.seed, "shared examples", purpose), epoch + 1)[-1]
+        return ComputedOrder(len(self.labels), int(key))[:].tolist()
+
+    def with_replacement(self, purpose, first, number):
+        """Some of the endless independent draws from all examples."""
+        bits = streams.bits(streams.key(self.seed, "shared examples", purpose), first + number)
+        return (bits[first:] % len(self.labels)).tolist()
+
 
 def loss_draws(seed, round, client, step, *shape, batch=0):
     """The first uniform numbers that a rule's loss draws in a step, for one of its batches."""

@@ -258,6 +258,7 @@ FEATURES = {
         "nothing": {},
         "test": {"test": 0.25, "models": ["server", "own", "tuned"]},
         "test, validation": {"test": 0.25, "validation": 0.25},
+        "validation": {"validation": 0.25},
         "unseen": {"unseen": 0.25},
         "a further test set": {"test_sets": [rs.TestSet("far", change=further)]},
     },
@@ -270,6 +271,11 @@ FEATURES = {
         "function": "auto",
     },
     "record": {"unrecorded": None, "recorded": "clients"},
+    "examples": {  # eight clients, for the reason of SIZES
+        "their own": None,
+        "dealt anew": rs.partitions.Shared(8),
+        "drawn from all": rs.partitions.Shared(8, independent=True),
+    },
 }
 
 REMEMBERED = ("Adam, kept", "Muon, kept")
@@ -318,8 +324,12 @@ UNPROTECTED = ("SCAFFOLD I", "QFedAvg", "MIME", "leader", *TWICE)
 RINGS = ("a ring", "a changing ring")
 LET_JOIN = ("averaging", "DiLoCo", "streaming", "NoLoCo", "DES-LOC", "SparseLoCo", "DeMo")
 FIXED_RING = tuple(name for name in FEATURES["rule"] if not name.startswith((*LET_JOIN, "FedRep")))
+SHARED = ("dealt anew", "drawn from all")
 
 REFUSED = (
+    ("clients own no examples", "examples", SHARED, "held out", ("test", "test, validation", "unseen")),
+    ("clients own no examples", "examples", SHARED, "clipping", ("private",)),
+    ("clients own no examples", "examples", SHARED, "uplink", ("wrong labels", "a backdoor", "for a while")),
     ("they do not say what a new worker needs", "time", ("a changing ring",), "rule", FIXED_RING),
     ("a peer's state is private", "time", ("a changing ring",), "keep", KEPT),
     ("a peer's state is private", "time", ("a changing ring",), "clipping", ("private",)),
@@ -538,7 +548,7 @@ def experiment(choice):
     """The experiment that a choice of values describes."""
     at = {name: FEATURES[name][value] for name, value in choice.items()}
     ends, numbers = np.cumsum(SIZES), choice["loss"] in ("squared", "Huber")
-
+    shards = [list(range(e - n, e)) for e, n in zip(ends, SIZES, strict=True)]
     optimizer, head = at["optimizer"]["optimizer"], {"linear": "0.bias", "normalised": "3.*"}[choice["model"]]
     recipe = {
         "optimizer": replace(optimizer, lr=at["schedule"](optimizer.lr)),
@@ -555,7 +565,7 @@ def experiment(choice):
 
     sim = rs.Simulation(
         data=data(numbers),
-        partition=rs.partitions.Explicit([list(range(e - n, e)) for e, n in zip(ends, SIZES, strict=True)]),
+        partition=at["examples"] or rs.partitions.Explicit(shards),
         model=rs.models.Custom(model),
         loss=at["loss"],
         local=rs.Local(**at["optimizer"] | recipe, **at["work"]),

@@ -1,6 +1,7 @@
 """Rounds of the rules that treat the last layer apart from the others; see ``rules.py``."""
 
 import copy
+from dataclasses import replace
 from fractions import Fraction
 from types import SimpleNamespace
 
@@ -41,6 +42,11 @@ def FedRep(w, rule):
         phase = f"batches in phase 0 of exchange {w.private.exchange}"
         orders = [w.draws.order(w.round, c.number, epoch, phase) for epoch in range(rule.head_epochs)]
         first = [(c.share.x[some], c.share.y[some]) for order in orders for some in order.split(size)]
+        if w.reader:
+            of_head = replace(local, steps=None, epochs=rule.head_epochs, shuffle=True)
+            first = w.reader.batches(
+                c, of_head, rule.head_epochs * w.passes(c), phase.removeprefix("batches")
+            )
         y = _phase(w, c, x, w.own, first, "of head")
         second = [w.batch(c, k) for k in range(w.steps(c))]
         return [_phase(w, c, y, ~w.own, second, "of body") - x]

@@ -24,6 +24,7 @@ from tests.reference.measures import of_clients, on_further_sets, scores
 from tests.reference.network import Network
 from tests.reference.private import Private
 from tests.reference.recipe import LayerSteps, clipped, step_size, value
+from tests.reference.shared import SharedReader
 from tests.reference.steps import ScheduleFree, Steps
 from tests.reference.transforms import Shapes, compressed, quantises, sent as transformed
 
@@ -41,9 +42,25 @@ class Client:
         own: values of the layers that it keeps to itself.
     """
 
-    def __init__(self, number, share, own):
-        self.number, self.share, self.size, self.kept = number, share, len(share.y), {"own": own}
+    def __init__(self, number, share, own, size=None):
+        self.number, self.share, self.size, self.kept = number, share, size or len(share.y), {"own": own}
         self.work, self.train_loss, self.history, self.step_losses = 0, None, {}, {}
+
+
+class SharingClient(Client):
+    """A client that has another share of the examples in each epoch."""
+
+    def __init__(self, number, reader, own):
+        self.reader = reader
+        super().__init__(number, None, own, reader.size)
+
+    @property
+    def share(self):
+        return self.reader.share(self)
+
+    @share.setter
+    def share(self, _):
+        pass
 
 
 class Simulator:
@@ -60,6 +77,9 @@ class Simulator:
         self.own = torch.cat([torch.full((n,), m) for n, m in zip(self.network.sizes, mine, strict=True)])
         initial, shares = self.network.initial, enumerate(self.draws.clients)
         self.clients = [Client(i, share, initial[self.own]) for i, share in shares]
+        self.reader = SharedReader(self) if isinstance(sim.partition, rs.partitions.Shared) else None
+        if self.reader:
+            self.clients = [SharingClient(c.number, self.reader, initial[self.own]) for c in self.clients]
         self.x = initial[~self.own]
         self.moved = (torch.arange(len(initial)) < self.network.weights)[~self.own]
         """Which shared numbers are parameters: no gradient moves the others, running statistics."""
@@ -108,6 +128,11 @@ class Simulator:
         if self.sim.local.privacy:  # each gradient draws its own
             return (client,)
         size = self.sim.local.batch_size
+        if self.reader:
+            purpose = "second draw" if self.rule.waits and self.again and size else ""
+            return self.reader.batches(client, self.sim.local, max(step + 1, self.steps(client)), purpose)[
+                step
+            ]
         if size is None:
             return client.share.x, client.share.y
         size *= self.sim.local.accumulate
@@ -509,10 +534,10 @@ class Simulator:
         """Add a row of metrics and a table of clients."""
         self.trained_x = self.x  # the next round begins here, whatever is measured
         if self.sim.evaluation.statistics == "reestimated":
-            everything = torch.cat([c.share.x for c in self.clients])
+            everything = torch.cat([share.x for share in self.draws.clients])
             self.x = self.network.with_statistics(self.model(), everything)[~self.own]
         self.private.exchange, notes = 0, notes | self.private.metrics()
-        server, held = self.model(), [c.share.held for c in self.clients]
+        server, held = self.model(), [share.held for share in self.draws.clients]
         row = scores(self.sim, self.network, server, *self.draws.test)
         row |= on_further_sets(self.sim, self.network, server, self.draws)
         if self.sim.evaluation.validation:

@@ -11,6 +11,7 @@ from raysim.data.partitions.iid import IID
 from raysim.data.partitions.permuted_labels import PermutedLabels
 from raysim.data.partitions.rotated import Rotated
 from raysim.data.partitions.shards import LabelShards
+from raysim.data.partitions.shared import Shared
 from raysim.data.partitions.sizes import Sizes
 from raysim.data.partitions.sorted_mix import SortedMix
 
@@ -22,6 +23,7 @@ __all__ = [
     "LabelShards",
     "PermutedLabels",
     "Rotated",
+    "Shared",
     "Sizes",
     "SortedMix",
 ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Any
 
@@ -36,6 +37,36 @@ def shuffled_at(place: np.ndarray, size: np.ndarray | int, key: np.ndarray | int
         number_n[moving] = a * side + b
         moving = moving[number_n[moving] >= size_n[moving]]
     return number_n.reshape(arrays[0].shape)
+
+
+def shuffled_by_few_keys(
+    place_n: np.ndarray, size: int, key_E: np.ndarray, which_n: np.ndarray
+) -> np.ndarray:
+    """Return ``shuffled_at(place_n, size, key_E[which_n])``; with many places for each key, several times as fast.
+
+    A round's hash has only as many values as the square's side, so they can be looked up.
+    """
+    side = max(math.ceil(math.sqrt(size)), SMALLEST_SIDE)
+    if len(key_E) * side > place_n.size:
+        return shuffled_at(place_n, size, key_E[which_n])
+    count_R1S = np.arange(side) * ROUNDS + np.arange(1, ROUNDS + 1)[:, None, None]
+    shift_RT = (streams.mix(key_E[:, None] + count_R1S * streams.GOLDEN) % side).reshape(ROUNDS, -1)
+    wrapped = np.tile(np.arange(side), 2)
+
+    def move(number_m: np.ndarray, first_m: np.ndarray) -> np.ndarray:
+        a = number_m // side
+        b = number_m - a * side
+        for shift_T in shift_RT:
+            a, b = b, wrapped.take(a + shift_T.take(first_m + b))
+        return a * side + b
+
+    first_n = which_n.reshape(-1) * side
+    number_n = move(place_n.reshape(-1), first_n)
+    beyond = np.flatnonzero(number_n >= size)
+    while len(beyond):
+        number_n[beyond] = move(number_n[beyond], first_n[beyond])
+        beyond = beyond[number_n[beyond] >= size]
+    return number_n.reshape(place_n.shape)
 
 
 @dataclass(frozen=True)

@@ -171,7 +171,7 @@ def _next_examples(batches: Batches | None, first: int) -> Iterator[Tensor]:
 def _shares(batches: Batches) -> Iterator[tuple[int, int, np.ndarray, np.ndarray]]:
     """Ranges of clients (a, b), the examples that they see, and each step's positions among these, [K, b - a, B]."""
     assert isinstance(batches.examples, StreamedExamples)
-    index_KCB, steps_C, size_C = batches.index_KCB.numpy(), batches.steps_C, batches.size_C
+    index_KCB, steps_C, size_C = batches.index_KCB.numpy(), batches.steps_C, batches.reachable_C
     most = AHEAD // batches.examples.row_bytes
     end_C = np.cumsum(np.minimum(steps_C * batches.width, size_C))
     a = 0
@@ -182,7 +182,7 @@ def _shares(batches: Batches) -> Iterator[tuple[int, int, np.ndarray, np.ndarray
         examples, first = [], 0
         for c in range(a, b):
             seen_KB = index_KCB[: steps_C[c], c]
-            if seen_KB.size < size_C[c]:
+            if seen_KB.size < size_C[c] or (batches.full and batches.sequences):
                 own, place_KB = seen_KB.reshape(-1), np.arange(seen_KB.size).reshape(seen_KB.shape)
             else:  # all of the client's examples, some of them several times
                 own, place_KB = np.arange(seen_KB.min(), seen_KB.max() + 1), seen_KB - seen_KB.min()

@@ -19,6 +19,7 @@ def steps_before(
     """Return the steps that each client took in its earlier rounds, [C], and note those of this round.
 
     All exchanges of a round get the same answer, and so the same batches. A named phase counts its own steps.
+    Clients that share the training set count examples in place of steps.
     """
     rows_C3 = state.rows(PLACE + phase, torch.tensor([-1, 0, 0], device=device))
     last_C, before_C, after_C = rows_C3.cpu().numpy().T

@@ -166,6 +166,8 @@ class Fused(Form):
         self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
     ) -> Tensor | None:
         """See ``Form``. For linear layers with little padding, torch's products are as fast."""
+        if examples.shards.sharing:  # equal shares need no padding
+            return None
         if weight_C is None and (kept_CP := self._kept.take(examples, ids_C, at)) is not None:
             return kept_CP
         size_C1 = examples.shards.sizes_N[ids_C, None].astype(np.int64)
@@ -279,7 +281,7 @@ class Fused(Form):
             return None
         size_CK, steps_C = _sizes(batches)
         index_KCB = batches.index_KCB.contiguous().numpy()
-        steps = Steps(index_KCB, np.ascontiguousarray(size_CK), steps_C, batches.size_C, batches.trials)
+        steps = Steps(index_KCB, np.ascontiguousarray(size_CK), steps_C, batches.reachable_C, batches.trials)
         return (self._first_layer, steps, linear) if self._first_layer.pays(steps) else None
 
     @cached_property

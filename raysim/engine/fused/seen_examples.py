@@ -33,7 +33,7 @@ class Steps:
         index_KCB: each step's examples in the training set; full batches are listed once for all steps.
         size_CK: their number, without the padding.
         steps_C: each client's steps.
-        examples_C: each client's number of examples.
+        examples_C: the number of examples from which each client's batches come.
         trials: models that train on these batches.
     """
 

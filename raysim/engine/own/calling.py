@@ -113,12 +113,14 @@ class Caller:
             items: where items of raysim's arrays go.
         """
         loaders = self._loaders
-        key = training.batches.key_C[c]
+        batches = training.batches
+        key = batches.key_C[c]
+        sequences = batches.sequences and batches.sequences.of(slice(c, c + 1))
         size = loaders.size(TRAIN, client.id)
         with contextlib.ExitStack() as stack:
             stack.enter_context(generators.seed_all(self._generators, key, "function"))
             loader = stack.enter_context(
-                loaders.open_loader(TRAIN, client.id, key, items, training.batches.examples)
+                loaders.open_loader(TRAIN, client.id, key, items, batches.examples, sequences)
             )
             held = {
                 argument: stack.enter_context(

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+import functools
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -15,12 +16,15 @@ from raysim.core import streams
 from raysim.core.common.unread import why_unread
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
+from raysim.core.plugin import ConfigError
 from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.examples.measured_sets import CHUNK, TEST, named_sets
+from raysim.engine.examples.shared_examples import ExampleSequences
 from raysim.engine.own import generators
 from raysim.engine.own.function_device import CPU
-from raysim.engine.own.loader import TRAIN, StoredItems, loader_of
+from raysim.engine.own.loader import TRAIN, Dealing, StoredItems, collate, loader_of
+from raysim.engine.own.subsets import Examples
 from raysim.engine.round_plan import Shards
 from raysim.network.tensors import as_tensor
 
@@ -98,6 +102,7 @@ class ClientLoaders:
         key: Tensor,
         device: torch.device = CPU,
         examples: ShardedSet | None = None,
+        sequences: ExampleSequences | None = None,
     ) -> Iterator[Any]:
         """Yield the loader for one call of a function; None if there are no such examples.
 
@@ -107,7 +112,19 @@ class ClientLoaders:
             key: decides the order, and seeds the loader's own generators.
             device: where items of arrays go.
             examples: the training arrays on the host's device, for ``TRAIN``.
+            sequences: for ``TRAIN``, what the client reads in this round if it shares the training set.
         """
+        if sequences is not None:
+            loader = self._shared_loader(sequences, key, device, examples)
+        else:
+            loader = self._fixed_loader(part, client, key, device, examples)
+        with generators.seed_all(generators.found_in(loader) if self._has_own_items else {}, key):
+            yield loader
+
+    def _fixed_loader(
+        self, part: str, client: int | None, key: Tensor, device: torch.device, examples: ShardedSet | None
+    ) -> Any:
+        """Return a loader over examples that are the same in every round, or None."""
         loader = self._data(part, client, key, device, examples) if self.has(part) else None
         drops = isinstance(loader, WholeBatches)
         if isinstance(loader, WholeBatches):
@@ -119,8 +136,38 @@ class ClientLoaders:
             loader = loader_of(
                 loader, batch_size, trains and bool(self._local.shuffle), key, trains and drops
             )
-        with generators.seed_all(generators.found_in(loader) if self._has_own_items else {}, key):
-            yield loader
+        return loader
+
+    def _shared_loader(
+        self, sequences: ExampleSequences, key: Tensor, device: torch.device, examples: ShardedSet | None
+    ) -> torch_data.DataLoader:
+        """Return a loader whose data set is the client's share, so that functions see what they do on a shard."""
+        rows = sequences.share_of_pass(0)
+        drops = False
+        if self._dataset.items is None:
+            data = self._stored_items(rows, key, device, examples)
+        else:
+            items, drops = self._shared_items
+            data = Examples(items, rows)
+        size = self._local.batch_size
+        sampler = Dealing(sequences, data.deal, repeats=size is None)
+        return torch_data.DataLoader(
+            data, size or len(rows), sampler=sampler, collate_fn=collate, drop_last=drops
+        )
+
+    @functools.cached_property
+    def _shared_items(self) -> tuple[Any, bool]:
+        """The user's own items of the whole training set, and whether they came in a loader with ``drop_last``."""
+        assert self._dataset.items is not None
+        items = self._dataset.items(0, int(self._shards[TRAIN].start_N[-1]))
+        data = items.data if isinstance(items, WholeBatches) else items
+        is_stream = getattr(type(data), "__getitem__", None) is torch_data.Dataset.__getitem__
+        if is_stream or not self._needs_batches(data):
+            raise ConfigError(
+                f"The partition Shared deals single examples, which it cannot take from a {type(data).__name__}. Give "
+                "a Dataset with an index as the data, or use the partition IID."
+            )
+        return data, data is not items
 
     def _needs_batches(self, data: Any) -> bool:
         """Return whether these are single examples. A list may hold batches, so ``Local.batch_size`` decides."""
@@ -150,10 +197,16 @@ class ClientLoaders:
             return dataset.items(rows.start, rows.stop)
         if part != TRAIN:
             return self._rows(dataset.x_train, dataset.y_train, rows, device)
+        return self._stored_items(rows, key, device, examples)
+
+    def _stored_items(
+        self, rows: Sequence[int], key: Tensor, device: torch.device, examples: ShardedSet | None
+    ) -> StoredItems:
+        """Return rows of the training arrays as items on a device."""
         assert examples is not None
         if device.type == examples.device.type:
             return self._training_rows(examples, rows, key)
-        self._on_cpu = self._on_cpu or examples_of(dataset, self._shards[TRAIN])
+        self._on_cpu = self._on_cpu or examples_of(self._dataset, self._shards[TRAIN])
         return self._training_rows(self._on_cpu, rows, key.cpu())
 
     def _rows(self, x: Any, y: Any, rows: range, device: torch.device) -> StoredItems:
@@ -162,7 +215,7 @@ class ClientLoaders:
 
         return StoredItems(take, rows, self._inputs)
 
-    def _training_rows(self, examples: ShardedSet, rows: range, key: Tensor) -> StoredItems:
+    def _training_rows(self, examples: ShardedSet, rows: Sequence[int], key: Tensor) -> StoredItems:
         def take(at: list[int], step: int) -> tuple[Tensor, Tensor]:
             index_B = torch.tensor(at, device=examples.device if examples.in_memory else "cpu")
             x_B, y_B = examples.take(index_B, keep=True)

@@ -10,6 +10,7 @@ from torch import Tensor
 from torch.utils.data import DataLoader, Dataset, IterableDataset, Sampler, default_collate
 
 from raysim.core import streams
+from raysim.engine.examples.shared_examples import ExampleSequences
 from raysim.engine.own.subsets import subset_of
 
 TRAIN = "train"
@@ -30,7 +31,7 @@ class StoredItems(Dataset):
     def __init__(
         self,
         take: Callable[[list[int], int], tuple[Tensor, Tensor]],
-        rows: range,
+        rows: Sequence[int],
         inputs: Callable[[Tensor], dict[str, Tensor]],
     ) -> None:
         self._take = take
@@ -51,6 +52,10 @@ class StoredItems(Dataset):
         items = self._items(indices)
         self._batches, self._in_batches = self._batches + 1, self._in_batches + len(indices)
         return items
+
+    def deal(self, rows: Sequence[int]) -> None:
+        """Serve as many other rows from now on."""
+        self._rows = rows
 
     def drawn_counts(self, batch_size: int) -> tuple[int, int]:
         """Return how many batches and examples were drawn. Single items count in whole batches of this size."""
@@ -120,6 +125,31 @@ class Shuffled(Sampler):
         order = streams.order(streams.key(self.key, "order", self.passes), self.size)
         self.passes += 1
         yield from order
+
+
+class Dealing(Sampler):
+    """Gives a client that shares the training set its next share in each pass, as in all other forms.
+
+    Args:
+        sequences: what this one client reads in the round.
+        deal: fills the loader's data set with the examples at some positions of the training set.
+        repeats: all passes use the first share, as steps without a batch size do.
+    """
+
+    def __init__(self, sequences: ExampleSequences, deal: Callable[[list[int]], None], repeats: bool) -> None:
+        self._sequences = sequences
+        self._deal = deal
+        self._repeats = repeats
+        self._passes = 0
+
+    def __len__(self) -> int:
+        return self._sequences.sharing.share
+
+    def __iter__(self) -> Iterator[int]:
+        if self._passes and not self._repeats:
+            self._deal(self._sequences.share_of_pass(self._passes))
+        self._passes += 1
+        yield from range(len(self))
 
 
 def loader_of(data: Any, batch_size: int | None, shuffle: bool, key: Tensor, drop_last: bool) -> DataLoader:

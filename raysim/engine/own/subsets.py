@@ -35,6 +35,12 @@ def subset_of(data: Any, indices: list[int]) -> Examples:
 class Examples(torch_data.Subset):
     """A ``Subset`` with the attributes of its data set. Those with an entry for each example are cut to its own."""
 
+    def deal(self, indices: list[int]) -> None:
+        """Serve other examples of the data set from now on, and forget the attributes that were cut for these."""
+        dataset = self.dataset
+        vars(self).clear()
+        vars(self).update(dataset=dataset, indices=indices)
+
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_") or name in ("dataset", "indices"):
             raise AttributeError(name)

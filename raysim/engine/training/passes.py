@@ -6,12 +6,12 @@ import warnings
 from collections.abc import Callable, Sequence
 from typing import Any
 
-import numpy as np
 import torch
 from torch import Tensor
 from torch.func import vmap
 
 from raysim.core.plugin import ConfigError
+from raysim.engine.batches import Positions
 from raysim.engine.host import Host
 from raysim.engine.machine import global_generators
 from raysim.engine.machine.stacks import out_of_memory
@@ -41,7 +41,7 @@ def outputs_on(host: Host, x_CP: Tensor, x_N: Tensor) -> Tensor:
 
 def sums_over_examples(
     host: Host,
-    ids_C: np.ndarray,
+    positions: Positions,
     key_C: Tensor,
     x_CP: Tensor,
     function: Callable[..., Any],
@@ -56,31 +56,30 @@ def sums_over_examples(
         try:
             with warnings.catch_warnings():
                 warnings.filterwarnings("ignore", ".*performance drop")
-                return host.network.strictly(_sum_in_stack, host, ids_C, x_CP, function, values)
+                return host.network.strictly(_sum_in_stack, host, positions, x_CP, function, values)
         except (
             Exception
         ) as error:  # such as a draw or a branch under vmap; the loop raises a real mistake again
             if out_of_memory(error):
                 raise
-    return _sum_by_client(host, ids_C, key_C, x_CP, function, values)
+    return _sum_by_client(host, positions, key_C, x_CP, function, values)
 
 
 def _sum_by_client(
     host: Host,
-    ids_C: np.ndarray,
+    positions: Positions,
     key_C: Tensor,
     x_CP: Tensor,
     function: Callable[..., Any],
     values: RuleValues,
 ) -> tuple[Any, float]:
     network = host.network
-    start_N = host.examples.shards.start_N
     network.on_cpu.active = True
     totals = []
     passes = []
     several = False
-    for c, i in enumerate(ids_C.tolist()):
-        index_n = torch.arange(int(start_N[i]), int(start_N[i + 1]))
+    for c, (padded_n, real_n) in enumerate(zip(*positions, strict=True)):
+        index_n = padded_n[real_n]
         with (
             global_generators.seeded(key_C[c]),
             network.parameters.at(network.split_row(x_CP[c])) as state,
@@ -100,14 +99,12 @@ def _sum_by_client(
 
 
 def _sum_in_stack(
-    host: Host, ids_C: np.ndarray, x_CP: Tensor, function: Callable[..., Any], values: RuleValues
+    host: Host, positions: Positions, x_CP: Tensor, function: Callable[..., Any], values: RuleValues
 ) -> tuple[Any, float]:
     """Compute the sums of all clients at once, on padded batches."""
     network = host.network
     network.on_cpu.active = False
-    shards = host.examples.shards
-    size_C1, start_C1 = torch.from_numpy(np.array([shards.sizes_N[ids_C], shards.start_N[ids_C]]))[:, :, None]
-    largest = int(size_C1.max())
+    clients, largest = positions[0].shape
     passed = []
 
     def of_client(x_P: Tensor, x_B: Tensor, y_B: Tensor, real_B: Tensor, entries: list[Tensor]) -> Any:
@@ -119,9 +116,9 @@ def _sum_in_stack(
         return tuple(map(add_up, rows)) if isinstance(rows, tuple) else add_up(rows)
 
     total = None
-    for place_B in torch.arange(largest).split(max(IN_STACK, AT_ONCE["cuda"] // len(ids_C))):
-        real_CB = place_B < size_C1
-        x_CB, y_CB = host.examples.at(start_C1 + place_B * real_CB)
+    size = max(IN_STACK, AT_ONCE["cuda"] // clients)
+    for index_CB, real_CB in zip(*(each.split(size, 1) for each in positions), strict=True):
+        x_CB, y_CB = host.examples.at(index_CB)
         with stackable(network.device, network.autocast, network.target):
             sums = vmap(of_client)(x_CP, x_CB, y_CB, real_CB.to(host.device), values.entries(slice(None)))
         if total is None:
@@ -150,7 +147,7 @@ def _require_rows(rows: Any, examples: int) -> Tensor:
     return rows.float()
 
 
-def label_counts(host: Host, ids_C: np.ndarray, classes: int) -> Tensor:
+def label_counts(host: Host, positions: Positions, classes: int) -> Tensor:
     """Return each client's number of training examples with each label, float32 [C, K]; K is 2 for one output."""
     host.network.require_calls("Counting labels")
     y_n = host.examples.y
@@ -158,24 +155,22 @@ def label_counts(host: Host, ids_C: np.ndarray, classes: int) -> Tensor:
     if not binary and (y_n.dim() != 1 or y_n.is_floating_point()):
         raise ConfigError(NO_LABELS)
     classes = max(classes, 2)
-    label_C = _labels_of_clients(host, ids_C)
+    label_C = _labels_of_clients(host, positions)
     if binary and not all(((y_B == 0) | (y_B == 1)).all() for y_B in label_C):
         raise ConfigError(NO_LABELS)
-    counts_CK = torch.zeros(len(ids_C), classes)
+    counts_CK = torch.zeros(len(label_C), classes)
     for counts_K, y_B in zip(counts_CK, label_C, strict=True):
         counts_K.copy_(torch.bincount(labels_of(y_B), minlength=classes))
     return counts_CK.to(host.device)
 
 
-def _labels_of_clients(host: Host, ids_C: np.ndarray) -> Sequence[Tensor]:
+def _labels_of_clients(host: Host, positions: Positions) -> Sequence[Tensor]:
     """Return each client's labels on the CPU, after a single wait for a GPU."""
     examples = host.examples
-    start_N = examples.shards.start_N
-    index_n = torch.from_numpy(
-        np.concatenate([np.arange(int(start_N[i]), int(start_N[i + 1])) for i in ids_C.tolist()])
-    )
+    index_CB, real_CB = positions
+    index_n = index_CB[real_CB]
     if examples.y.is_meta:  # labels are read with their inputs
         y_n = torch.cat([examples.at(index)[1] for index in index_n.split(AT_ONCE["cpu"])])
     else:
         y_n = examples.y[index_n]
-    return y_n.cpu().split(examples.shards.sizes_N[ids_C].tolist())
+    return y_n.cpu().split(real_CB.sum(1).tolist())

@@ -14,6 +14,7 @@ from torch import Tensor
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.engine.batches import Batches, ShardedSet
+from raysim.engine.examples.shared_examples import ExampleSequences
 from raysim.engine.host import Host
 from raysim.engine.round_plan import Shards, Tasks
 from raysim.engine.work import Extra
@@ -84,19 +85,30 @@ class Phase:
         return steps_C
 
     def batches(
-        self, host: Host, ids_C: np.ndarray, key_C: Tensor, first_C: np.ndarray, order_C: Tensor | None
+        self,
+        host: Host,
+        ids_C: np.ndarray,
+        key_C: Tensor,
+        place: tuple[np.ndarray, Tensor | None] | None = None,
+        sequences: ExampleSequences | None = None,
     ) -> Batches:
         """Return the batches of some clients, drawn from their keys for this phase.
 
-        Clients that keep their place go on from ``first_C`` and ``order_C``; see ``Batches.from_batch``.
+        Args:
+            host: their data.
+            ids_C: the clients.
+            key_C: their keys.
+            place: where clients that keep their place go on; see ``Batches.from_batch``.
+            sequences: what clients that share the training set read next.
         """
         local = self.local
         examples, owner_C = self._source(host, ids_C)
         draws = host.network.draws or local.objective is not None
-        batches = Batches(local, examples, owner_C, key_C, None, host.network.keyed or draws, draws)
-        if not local.keeps_place:
+        keys = host.network.keyed or draws
+        batches = Batches(local, examples, owner_C, key_C, None, keys, draws, sequences=sequences)
+        if place is None or not local.keeps_place:
             return batches
-        return batches.from_batch(local, examples.shards.start_N[owner_C], first_C, order_C)
+        return batches.from_batch(local, examples.shards.start_N[owner_C], *place)
 
     def _source(self, host: Host, ids_C: np.ndarray) -> tuple[ShardedSet, np.ndarray]:
         """Return the examples, and each client's shard of them."""

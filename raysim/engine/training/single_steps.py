@@ -92,10 +92,19 @@ def _second_draw(cohort: Cohort) -> Batches:
     if host.local.privacy or not host.local.shuffle:  # each gradient draws its own batch, or none does
         return first
     key_C = host.keys_on_cpu(cohort.round + SECOND_DRAW, cohort.ids_C, ALIKE)
+    sequences = cohort.sequences("" if first.full else "second draw")
     second = Batches(
-        host.local, first.examples, cohort.ids_C, key_C, host.width, first.keys, first.draws, first.steps_C
+        host.local,
+        first.examples,
+        cohort.ids_C,
+        key_C,
+        host.width,
+        first.keys,
+        first.draws,
+        first.steps_C,
+        sequences,
     )
-    if not host.local.keeps_place:
+    if sequences or not host.local.keeps_place:
         return second
     round_C = cohort.tasks.rounds(cohort.round, len(cohort))
     first_C = steps_before(cohort.state, round_C, cohort.steps_C, cohort.device)

@@ -219,7 +219,11 @@ def _real_batches(host: Host, ids_C: np.ndarray, round: int) -> Batches:
     network = host.network
     key_C = host.keys(round, ids_C, ALIKE)
     width = host.largest_batch() if host.form.stacks else None  # as beside larger clients
-    batches = Batches(host.local, host.examples, ids_C, key_C, width, network.keyed, network.draws)
+    steps_C = host.local.steps_of(host.examples.shards.sizes_N[ids_C])
+    sequences = host.sequences(host.local, round, ids_C, steps_C)
+    batches = Batches(
+        host.local, host.examples, ids_C, key_C, width, network.keyed, network.draws, steps_C, sequences
+    )
     batches.augment = None  # a user's transform would draw other numbers the second time
     batches.trials = (
         1000  # so that a first layer is factored if it can be, though that pays only for more clients

@@ -187,7 +187,7 @@ class Evaluator:
     ) -> Tensor:
         """Mean of a client function over all clients, uniform or weighted by examples; not counted as traffic."""
         plan = self.ready.plan_for(np.arange(self.ready.shards.number), 0).after(done)
-        weight_C = np.ones(len(plan.ids_C)) if uniform else plan.weight_C
+        weight_C = np.ones(len(plan.ids_C)) if uniform else np.diff(self.ready.shards.start_N)[plan.ids_C]
         plan = dataclasses.replace(plan, weight_C=weight_C / weight_C.sum())
         return self._ask_clients(Exchange(function, shared, plan, "mean", measure=True, kind=kind)).parts[0]
 

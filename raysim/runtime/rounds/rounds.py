@@ -251,6 +251,7 @@ class Rounds:
         )
         clients.model = ready.setup.module, ready.network, ready.layout
         clients.dataset = ready.setup.dataset
+        clients.share_examples = ready.shards.sharing is not None
         clients.initial_models = functools.partial(initial_models, ready)
         if self._candidates:
             clients.hold(self._candidates)
