@@ -3,14 +3,15 @@
 Subramaniam, Magesh and Veeravalli, Adaptive Step-Size Methods for Compressed SGD, 2022,
 https://arxiv.org/abs/2207.10046
 
-A ResNet-8 and a DenseNet with six dense layers learn 10,000 images of CIFAR-10, for 1,000 steps in batches of 64. One
-worker sends the largest 1 % or 10 % of each layer's update, and keeps the rest for later. The line search is scaled by
-0.3 and is not tuned; its constants are raysim's defaults, since no code of the authors was found. The tuned constant
-learning rate gets 6 trials on each task. Ratios are geometric means over the tasks.
+**Their setting.** ResNets and a DenseNet learn CIFAR. The largest entries of each update are sent, and the rest is kept
+for later. The theory assumes that the network can fit its data exactly. No code of the authors was found, so the
+search's constants, its scale of 0.3 and the rivals' learning rates are our choices.
 
-Result: On these small networks, its training loss is 23 to 32 % above the tuned learning rate's, for a quarter of the
-computation. The accepted step shrinks to about 0.01, before scaling; tuning chooses 0.5 to 0.8. The runs end after six
-epochs, far from the exact fit that the paper's theory assumes.
+**Ours** has a ResNet-8 and a DenseNet with six dense layers, both with batch normalisation. They learn 512 images for
+200 epochs, in batches of 64, and send 1 % or 10 % of each layer. In the distributed form, four workers each search on a
+quarter of the batch, and the server averages. Ratios for one worker are geometric means over its three tasks.
+
+Result: To come.
 """
 
 from pathlib import Path
@@ -21,18 +22,18 @@ from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
 from raysim.report.view import View
 
 STUDIES = Path(__file__).parent / "studies"
-TASKS = [f"{network}, {share} %" for network in ("ResNet", "DenseNet") for share in (1, 10)]
+ALONE, DISTRIBUTED = ("ResNet, 1 %", "ResNet, 10 %", "DenseNet, 1 %"), ("four workers",)
+TASKS = (*ALONE, *DISTRIBUTED)
 USUAL = ("lr 0.1", "lr 0.05", "lr 0.01")
-SHORT = ("data.shrink=1", "data.measured=64", "local.batch_size=8", "rounds=3", "evaluate_every=1")
+SHORT = ("data.shrink=1", "data.train=64", "rounds=3", "evaluate_every=1")
 FULL = (
     "data.train=50000",
     "data.shrink=1",
     "data.measured=10000",
-    "model={name: ResNet, depth: 18, groups: 32}",
-    "study.conditions.DenseNet, 1 %.model=DenseNet121",
-    "study.conditions.DenseNet, 10 %.model=DenseNet121",
-    "rounds=20000",
-    "evaluate_every=500",
+    "model={name: ResNet, depth: 18, norm: batch, stride: 1}",
+    "study.conditions.DenseNet, 1 %.model={name: DenseNet121, norm: batch}",
+    "rounds=156250",  # 200 epochs
+    "evaluate_every=4000",
 )
 
 untuned = StudyFile(STUDIES / "compressed_cifar.yaml", SHORT, FULL)
@@ -59,8 +60,12 @@ def growth(label):
 
 def draw(seeds):
     methods = lambda task: {method: f"{method}, {task}" for method in ("line search", "tuned", *USUAL)}
-    view = lambda task: View(xlabel="steps", ylabel="training loss", title=f"{task} sent")
-    return panels(seeds, [("loss", "round", methods(task), view(task)) for task in TASKS])
+    view = lambda label, title: View(yscale="log", xlabel="steps", ylabel=label, title=title)
+    losses = [
+        ("loss", "round", methods(task), view("training loss", task)) for task in (ALONE[0], *TASKS[2:])
+    ]
+    searches = {task: f"line search, {task}" for task in TASKS}
+    return panels(seeds, [*losses, ("step", "round", searches, view("step before scaling", "Accepted step"))])
 
 
 paper = Paper.of_studies(
@@ -83,23 +88,21 @@ paper = Paper.of_studies(
         ),
         *(
             Claim(
-                f"Networks: the search beats {rival}",
+                f"{workers}: the search beats {rival}",
                 f"training loss, search / {rival}",
-                loss_ratio(rival, TASKS),
+                loss_ratio(rival, tasks),
                 below=1,
                 is_ratio=True,
             )
+            for workers, tasks in (("One worker", ALONE), ("Four workers", DISTRIBUTED))
             for rival in USUAL
         ),
-        *(
-            Claim(
-                f"raysim's own: on the {network} it is nearly as good as tuning",
-                "training loss, search / tuned",
-                loss_ratio("tuned", [task for task in TASKS if task.startswith(network)]),
-                below=1.05,
-                is_ratio=True,
-            )
-            for network in ("ResNet", "DenseNet")
+        Claim(
+            "raysim's own: it is nearly as good as a tuned learning rate",
+            "training loss, search / tuned; all tasks",
+            loss_ratio("tuned", TASKS),
+            below=1.05,
+            is_ratio=True,
         ),
         Claim(
             "raysim's own: it costs less than tuning",
@@ -110,5 +113,4 @@ paper = Paper.of_studies(
         ),
     ),
     draws=draw,
-    seeds=3,
 )

@@ -3,15 +3,18 @@
 Dandi, Barba, Jaggi, Implicit Gradient Alignment in Distributed and Federated Learning, 2022,
 https://arxiv.org/abs/2106.13897
 
-Ten of 500 clients with about two classes each train a small CNN on all of CIFAR-10, for 250 rounds. A round of FedGA
-has two exchanges, so its rivals are also tuned for 500 rounds. *Fresh* SCAFFOLD is the authors' form, which also has
-two. GradAlign trains an MLP on 2,000 images of MNIST in one batch, a task chosen because small batches do better on it.
+**Their setting.** Each of 47 clients has one class of EMNIST, and ten take part in a round. They take ten steps on all
+of their data, for 2,000 rounds. A round of FedGA has two exchanges, as has their form of SCAFFOLD.
 
-Result: On this small network, tuning sets FedGA's β to 0, which makes it FedAvg with an idle exchange. So it trails
-FedAvg by 4 points at equal exchanges, and its lead over fresh SCAFFOLD owes nothing to alignment. Accuracy is still
-rising when these runs end; the authors train for 2,000 rounds. GradAlign closes two thirds of the gap to small batches.
+**Ours** is the same with an MLP and 1,000 rounds. The classes are the numbers 00 to 46, made from pairs of MNIST's
+digits, with 64 images each. FedAvg and FedProx are also tuned for twice the rounds. V is the variance of the clients'
+gradients in the second half of a run, at the authors' learning rate of 0.05. Outside their setting, GradAlign trains an
+MLP on 2,000 images of MNIST in one batch, a task chosen because small batches do better on it.
+
+Result: To come.
 """
 
+from itertools import pairwise
 from pathlib import Path
 
 from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
@@ -19,8 +22,8 @@ from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
 from raysim.report.view import View
 
 STUDIES = Path(__file__).parent / "studies"
-RIVALS = ("FedAvg", "FedProx", "SCAFFOLD")
-LONGER = {rival: f"{rival}, twice the rounds" for rival in RIVALS}
+LONGER = {rival: f"{rival}, twice the rounds" for rival in ("FedAvg", "FedProx")}
+BETAS = ("β = 0", "β = 0.025", "β = 0.05", "β = 0.1")
 BATCHES = ("GradAlign", "large batches", "small batches")
 
 
@@ -34,16 +37,16 @@ def rounds(number, every):
     return *changes("", 1), *longer
 
 
+SHORT = ("data.shrink=1", "data.each=10", "local.steps=2")
+FULL = ("data={name: paper_tasks:EMNIST, data: MNIST}", "model={name: CNN, channels: [32, 64]}")
+
 federated = StudyFile(
     STUDIES / "alignment_federated.yaml",
-    short=("data.shrink=1", "model=MLP", "partition.clients=20", *rounds(5, 1), "study.tune.trials=2"),
-    full=(
-        "data.shrink=1",
-        "partition.clients=50",
-        "local.batch_size=100",
-        *rounds(2000, 20),
-        "study.tune.trials=32",
-    ),
+    short=(*SHORT, *rounds(5, 1), "study.tune.trials=2"),
+    full=(*FULL, *rounds(2000, 20), "evaluation.validation=0.1", "study.tune.trials=32"),
+)
+variance = StudyFile(
+    STUDIES / "alignment_variance.yaml", (*SHORT, "rounds=6", "evaluate_every=1"), (*FULL, "rounds=2000")
 )
 batches = StudyFile(
     STUDIES / "alignment_batches.yaml",
@@ -73,8 +76,16 @@ def leads(text, one, other, last):
     return Claim(text, "lead in points of accuracy", lead, above=0)
 
 
+def less_variance(larger, smaller):
+    def late(run):
+        return run["gradient_variance"][run["round"] > run["round"].max() / 2].mean()
+
+    ratio = lambda runs: late(runs[larger]) / late(runs[smaller])
+    return Claim(f"V is lower with {larger} than with {smaller}", "ratio of V", ratio, below=1, is_ratio=True)
+
+
 def draw(seeds):
-    exchanges = lambda label, run: run["round"] * (2 if label in ("FedGA", "fresh SCAFFOLD") else 1)
+    exchanges = lambda label, run: run["round"] * (2 if label in ("FedGA", "SCAFFOLD") else 1)
     seeds = [
         {
             label: run.assign(exchanges=exchanges(label, run), done=run["round"] / run["round"].max())
@@ -82,26 +93,29 @@ def draw(seeds):
         }
         for runs in seeds
     ]
-    twice = {"FedGA": "FedGA", "fresh SCAFFOLD": "fresh SCAFFOLD"}
+    methods = {"FedGA": "FedGA", "SCAFFOLD": "SCAFFOLD"} | LONGER
+    of_variance = View(yscale="log", ylabel="variance of the gradients", title="FedGA by β")
+    of_batches = View(ylim=(0.88, 0.94), xlabel="share of the run", title="MNIST, outside their setting")
     return panels(
         seeds,
         [
-            ("accuracy", "round", (*twice, *RIVALS), View(title="CIFAR-10, equal rounds")),
-            ("accuracy", "exchanges", twice | LONGER, View(title="CIFAR-10, equal exchanges")),
-            ("accuracy", "done", BATCHES, View(ylim=(0.88, 0.94), xlabel="share of the run", title="MNIST")),
+            ("accuracy", "exchanges", methods, View(title="One class for each client")),
+            ("gradient_variance", "round", BETAS, of_variance),
+            ("accuracy", "done", BATCHES, of_batches),
         ],
     )
 
 
 paper = Paper.of_studies(
     __doc__,
-    (batches, federated),
+    (batches, variance, federated),
     claims=(
-        *(leads(f"At equal rounds, FedGA beats {rival}", "FedGA", rival, 5) for rival in RIVALS),
-        *(leads(f"At equal exchanges, FedGA beats {rival}", "FedGA", LONGER[rival], 5) for rival in RIVALS),
-        leads("At both, FedGA beats fresh SCAFFOLD", "FedGA", "fresh SCAFFOLD", 5),
-        leads("Small batches beat large ones", "small batches", "large batches", 1),
-        leads("GradAlign beats large batches", "GradAlign", "large batches", 1),
+        leads("At equal rounds, FedGA beats FedAvg", "FedGA", "FedAvg", 5),
+        *(leads(f"At equal exchanges, FedGA beats {rival}", "FedGA", LONGER[rival], 5) for rival in LONGER),
+        leads("At both, FedGA beats SCAFFOLD", "FedGA", "SCAFFOLD", 5),
+        *(less_variance(larger, smaller) for smaller, larger in pairwise(BETAS)),
+        leads("Outside their setting: small batches beat large ones", "small batches", "large batches", 1),
+        leads("Outside their setting: GradAlign beats large batches", "GradAlign", "large batches", 1),
     ),
     draws=draw,
 )

@@ -3,15 +3,15 @@
 Teng, Gao, Chalus, Choromanska, Goldfarb, Weller, Leader Stochastic Gradient Descent for Distributed Training of Deep
 Learning Models, 2019, https://arxiv.org/abs/1905.10395
 
-Workers of unequal speed train a small CNN on all of CIFAR-10, for a fixed simulated time. As in the authors' code, they
-use Nesterov's momentum, and leaders also pull in every step. First, four workers compare LSGD with asynchronous EASGD
-and DOWNPOUR. Bits count both directions, and are read from the same runs. Second, 16 workers in four machines with slow
-links follow one leader, or one in each machine; their 12 trials also choose the steps between exchanges. Third, eight
-workers recover a matrix whose optima are symmetric.
+**Their setting.** 4 or 16 workers of unequal speed all draw from the whole of CIFAR-10, with crops and flips, and train
+for a fixed time. They use Nesterov's momentum and pulls of 0.1; EASGD meets at the same moments, with β = 0.43. On the
+authors' poster the two end level with four workers, and LSGD leads early with 16.
 
-Result: On this small network, LSGD levels off at 58 % while EASGD reaches 62 %; per bit they are alike. Four leaders
-are 3 points ahead, but after only 12 trials of tuning each. On the matrix, the leader is faster on four seeds and
-slower on one.
+**Ours** is the same with a small CNN, batches of 32 and 16 to 32 epochs. Each method's learning rate is tuned. Bits
+count both directions. Two more experiments put 16 workers in four machines with slow links, and let eight workers
+recover a matrix whose optima are symmetric.
+
+Result: To come.
 """
 
 from pathlib import Path
@@ -23,26 +23,33 @@ from raysim.report.view import View
 
 STUDIES = Path(__file__).parent / "studies"
 RIVALS, TARGET = ("EASGD", "DOWNPOUR"), {"loss": 0.001}
+SIXTEEN = {name: f"{name}, 16" for name in ("LSGD", "EASGD", "EASGD with β = 0.9")}
 SHORT = (
     "data.shrink=1",
     "model=MLP",
     "study.budget.sim_seconds=2",
-    "evaluate_every=4",
+    "evaluate_every=2",
     "study.tune.trials=2",
 )
 FULL = (
     "data.shrink=1",
-    "data.data.augment=[RandomCrop, RandomFlip]",
-    "model={name: ResNet, depth: 20, groups: 4}",
+    "data.data.augment=[{name: RandomCrop, padding: 2}, RandomFlip]",
+    "model=paper_tasks:CNN7",
+    "local.batch_size=128",
     "study.budget.sim_seconds=720",
     "rounds=20000",
-    "study.tune.trials=32",
+    "study.tune.trials=16",
 )
 
-rivals = StudyFile(
+four = StudyFile(
     STUDIES / "leader_cifar.yaml",
-    (*SHORT, "study.variants.LSGD.evaluate_every=1"),
-    (*FULL, "study.variants.LSGD.rounds=5000"),
+    (*SHORT, "study.variants.DOWNPOUR.evaluate_every=16"),
+    (*FULL, "study.variants.DOWNPOUR.rounds=20000"),
+)
+sixteen = StudyFile(
+    STUDIES / "leader_sixteen.yaml",
+    (*SHORT, "study.variants.LSGD, 16.evaluate_every=4"),
+    (*FULL, "study.variants.LSGD, 16.rounds=20000"),
 )
 groups = StudyFile(STUDIES / "leader_groups.yaml", SHORT, FULL)
 symmetry = StudyFile(STUDIES / "leader_symmetry.yaml", ("study.tune.trials=3", "study.tune.seeds=1"))
@@ -55,6 +62,18 @@ def with_bits(run):
 
 def lead_in_time(one, other, last):
     return lambda runs: 100 * (final(runs[one], "accuracy", last) - final(runs[other], "accuracy", last))
+
+
+def early_lead(one, other):
+    """The lead as a mean over the second to the fifth tenth of the time."""
+
+    def lead(runs):
+        pair = runs[one], runs[other]
+        seconds = min(run["sim_seconds"].iloc[-1] for run in pair) * np.linspace(0.1, 0.5, 9)
+        ours, theirs = (np.interp(seconds, run["sim_seconds"], run["accuracy"]).mean() for run in pair)
+        return 100 * (ours - theirs)
+
+    return lead
 
 
 def lead_in_bits(other):
@@ -74,19 +93,12 @@ def rounds_ratio(runs):
 
 
 def draw(seeds):
-    seeds = [{label: with_bits(run) for label, run in runs.items()} for runs in seeds]
-    seeds = [{label: run.assign(GB=run["bits"] / 8e9) for label, run in runs.items()} for runs in seeds]
-    methods, above = ("LSGD", *RIVALS), (0.4, None)
+    titled = lambda title: View(ylim=(0.4, None), title=title)
     return panels(
         seeds,
         [
-            ("accuracy", "sim_seconds", methods, View(ylim=above, title="Four workers")),
-            (
-                "accuracy",
-                "GB",
-                methods,
-                View(ylim=above, xlabel="GB in both directions", title="Four workers"),
-            ),
+            ("accuracy", "sim_seconds", ("LSGD", *RIVALS, "LSGD on fixed shards"), titled("Four workers")),
+            ("accuracy", "sim_seconds", SIXTEEN, titled("16 workers")),
             ("accuracy", "sim_seconds", ("four leaders", "one leader"), View(title="16 workers, slow links")),
             (
                 "loss",
@@ -98,10 +110,25 @@ def draw(seeds):
     )
 
 
+def leads(text, value, above=0):
+    return Claim(text, "lead in points of accuracy", value, above=above)
+
+
 paper = Paper.of_studies(
     __doc__,
-    (symmetry, rivals, groups),
+    (symmetry, four, sixteen, groups),
     claims=(
+        leads(
+            "4 workers: LSGD ends at most a point behind EASGD", lead_in_time("LSGD", "EASGD", 3), above=-1
+        ),
+        *(
+            leads(f"4 workers: LSGD ends ahead of {rival}", lead_in_time("LSGD", rival, 3))
+            for rival in RIVALS
+        ),
+        *(leads(f"4 workers: at equal bits, LSGD beats {rival}", lead_in_bits(rival)) for rival in RIVALS),
+        leads("16 workers: LSGD leads EASGD early", early_lead("LSGD, 16", "EASGD, 16")),
+        leads("16 workers: LSGD ends ahead of EASGD", lead_in_time("LSGD, 16", "EASGD, 16", 3)),
+        leads("With slow links, four leaders beat one", lead_in_time("four leaders", "one leader", 1)),
         Claim(
             "Matrix: the leader breaks the symmetry sooner",
             "rounds to 0.001, LGD / EAGD",
@@ -109,29 +136,13 @@ paper = Paper.of_studies(
             below=1,
             is_ratio=True,
         ),
-        *(
-            Claim(
-                f"At equal time, LSGD beats {rival}",
-                f"points of accuracy, LSGD − {rival}",
-                lead_in_time("LSGD", rival, last=3),
-                above=0,
-            )
-            for rival in RIVALS
+        leads(
+            "Outside their setting: 16 workers lead EASGD with β = 0.9 early",
+            early_lead("LSGD, 16", SIXTEEN["EASGD with β = 0.9"]),
         ),
-        *(
-            Claim(
-                f"At equal bits, LSGD beats {rival}",
-                f"points of accuracy, LSGD − {rival}",
-                lead_in_bits(rival),
-                above=0,
-            )
-            for rival in RIVALS
-        ),
-        Claim(
-            "With slow links, four leaders beat one",
-            "points of accuracy, four − one",
-            lead_in_time("four leaders", "one leader", last=1),
-            above=0,
+        leads(
+            "Outside their setting: shared data beat fixed shards",
+            lead_in_time("LSGD", "LSGD on fixed shards", 3),
         ),
     ),
     draws=draw,

@@ -2,23 +2,22 @@
 data:
   name: paper_tasks:TrainingLoss
   data: {name: CIFAR10, download: true}
-  train: 10000
+  train: 512
   shrink: 2
-  measured: 2000
 partition: {name: IID, clients: 1}
-model: {name: ResNet, depth: 8, groups: 4}
+model: {name: ResNet, depth: 8, norm: batch, stride: 2}
 local: {optimizer: {name: SGD, lr: 0.1}, steps: 1, batch_size: 64, keep_state: true, shuffle: across rounds}
 uplink: [{name: Feedback, compressor: {name: TopK, fraction: 0.01, per_layer: true}}]
 devices: {step_seconds: 1}
-rounds: 1000
-evaluate_every: 100
+rounds: 1600
+evaluate_every: 40
 study:
-  seeds: 3
+  seeds: 5
   variants:
     tuned: {}
   conditions:
     ResNet, 1 %: {}
     ResNet, 10 %: {uplink.0.compressor.fraction: 0.1}
-    DenseNet, 1 %: {model: &dense {name: DenseNet, growth: 8, blocks: [2, 2, 2], groups: 4}}
-    DenseNet, 10 %: {model: *dense, uplink.0.compressor.fraction: 0.1}
+    DenseNet, 1 %: {model: {name: DenseNet, growth: 8, blocks: [2, 2, 2], norm: batch}}
+    four workers: {partition.clients: 4, local.batch_size: 16}
   tune: {trials: 6, recheck: 0, at: {last: 3}}

@@ -1,10 +1,14 @@
-# One leader against four at equal simulated time. 16 workers stand in four machines, with links between these that are
-# 25 times slower than those within. Four leaders cross them only in every fourth round, as in the authors' code.
-data: {name: paper_tasks:Images, data: {name: CIFAR10, download: true}, shrink: 2}
-partition: {name: IID, clients: 16}
+# One leader against four at equal simulated time. The 16 workers of leader_sixteen.yaml stand in four machines, with
+# links between these that are 25 times slower than those within. Four leaders cross them only in every fourth round.
+# The learning rate and the steps between exchanges are tuned.
+data:
+  name: paper_tasks:Images
+  data: {name: CIFAR10, download: true, augment: [{name: RandomCrop, padding: 1}, RandomFlip]}
+  shrink: 2
+partition: {name: Shared, clients: 16}
 model: CNN
 local:
-  optimizer: {name: SGD, lr: 0.02, momentum: 0.9, nesterov: true, weight_decay: 1.0e-4}   # the authors'
+  optimizer: {name: SGD, lr: 0.02, momentum: 0.9, nesterov: true, weight_decay: 1.0e-4}
   keep_state: true
   steps: 16
   batch_size: 32
@@ -16,8 +20,11 @@ evaluate_every: 8
 study:
   seeds: 5
   variants:
-    one leader: {over: &fields {local.steps: auto, local.optimizer.momentum: null}}
-    four leaders: {rule: {groups: 4, global_pull: 0.1, global_every: 4}, over: *fields}
+    one leader:
+      over: {local.steps: auto, local.optimizer.momentum: null, rule.pull: null}
+    four leaders:
+      rule: {groups: 4, global_pull: 0.1, global_every: 4}
+      over: {local.steps: auto, local.optimizer.momentum: null, rule.pull: null, rule.global_pull: null}
   budget: {sim_seconds: 24}
   tune: {trials: 12, recheck: 1, metric: accuracy}
   plot: {metric: accuracy, against: sim_seconds}

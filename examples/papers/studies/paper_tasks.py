@@ -2,6 +2,7 @@
 
 import functools
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import ClassVar
 
 import numpy as np
@@ -13,6 +14,7 @@ from raysim.losses import SquaredError
 from raysim.parts import Data, Dataset, Model, streams
 
 SIZE = 30  # rows and columns of the matrix to recover
+CLASSES = 47  # of EMNIST
 
 
 @dataclass(frozen=True)
@@ -48,6 +50,64 @@ def _cut(data: Data, train: int | None, shrink: int) -> Dataset:
     smaller = lambda x: x if shrink == 1 else nn.functional.avg_pool2d(torch.tensor(x), shrink).numpy()
     x_train, x_test = smaller(whole.x_train[:train]), smaller(whole.x_test)
     return replace(whole, x_train=x_train, y_train=whole.y_train[:train], x_test=x_test)
+
+
+@dataclass(frozen=True)
+class Numbers(Data):
+    """The numbers 00 to 46 as 47 classes, like EMNIST's: ``each`` images of each, from random pairs of digits."""
+
+    data: Data
+    each: int
+    shrink: int = 1
+
+    def load(self) -> Dataset:
+        digits = _cut(self.data, None, self.shrink)
+        x_train, y_train = _pairs(digits.x_train, digits.y_train, self.each)
+        x_test, y_test = _pairs(digits.x_test, digits.y_test, 100)
+        return Dataset(x_train, y_train, x_test, y_test, loss=digits.loss, outputs=CLASSES)
+
+
+def _pairs(x: np.ndarray, y: np.ndarray, each: int) -> tuple[np.ndarray, np.ndarray]:
+    def draw(number, place):
+        own = np.flatnonzero(y == divmod(number, 10)[place])
+        return x[own[streams.integers(streams.key("pairs", number, place), len(own), each).numpy()]]
+
+    images = [np.concatenate([draw(number, 0), draw(number, 1)], -1) for number in range(CLASSES)]
+    return np.concatenate(images), np.arange(CLASSES).repeat(each)
+
+
+@dataclass(frozen=True)
+class EMNIST(Data):
+    """EMNIST's balanced split, with 47 classes. It is kept in the folder of ``data``, and downloaded if need be."""
+
+    data: Data
+
+    def load(self) -> Dataset:
+        from torchvision import datasets
+
+        root = getattr(self.data, "root", None) or Path(self.data.path).parent
+        parts = [datasets.EMNIST(root, "balanced", train=train, download=True) for train in (True, False)]
+        arrays = [array.numpy() for part in parts for array in (part.data[:, None], part.targets)]
+        return rs.data.Arrays(*arrays).load()
+
+
+@dataclass(frozen=True)
+class CNN7(Model):
+    """The small network of Leader SGD's authors, for images of 32 x 32 pixels."""
+
+    def build(self, data: Dataset) -> nn.Module:
+        convolution = lambda inputs, outputs, size: (nn.Conv2d(inputs, outputs, size), nn.ReLU())
+        return nn.Sequential(
+            *convolution(3, 64, 5),
+            nn.MaxPool2d(2),
+            *convolution(64, 128, 5),
+            nn.MaxPool2d(2),
+            *convolution(128, 64, 3),
+            nn.Flatten(),
+            nn.Linear(64 * 3 * 3, 256),
+            nn.Dropout(0.5),
+            nn.Linear(256, data.outputs),
+        )
 
 
 @dataclass(frozen=True)
