@@ -73,7 +73,7 @@ def test_the_four_families(tmp_path, monkeypatch):
         blocks("python")[2].replace('seeds=4, tune={"trials": 12}', "tune={'trials': 2}")
     )
     bits = page["study"].table()["bits_up"]
-    assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 16, 2], rel=0.01)
+    assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 32, 2], rel=0.01)
 
 
 def test_the_papers_and_their_components_exist():

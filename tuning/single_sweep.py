@@ -40,13 +40,15 @@ from .earlier.searches import with_earlier_fields
 from .earlier.studies import keep_lengths
 from .earlier.sweeps import warn_of_wrong_table
 from .field_spaces import require_effect
-from .records import Run
+from .records import Run, group_by_trial
 from .results import table as tables
 from .results.best import Best, NoBest, why_no_best
 from .results.progress import Watch
+from .results.switched_off import describe_switched_off
 from .results.verdict import Verdict
 from .run_checks import metric_warnings, require_runnable
 from .running import search_of
+from .search.declared import neutral_values
 from .search.stages import StagedSearch
 from .sweep_folder import VARIANTS, Folder
 from .sweep_outline import SweepOutline
@@ -368,9 +370,19 @@ class Sweep:
         """Return sentences that qualify the best configuration: a tie, a value at an edge, or others as good."""
         notes = metric_warnings(self._search.definition) if self._search else self.outline.cautions()
         notes += Verdict(self._require_runs(), self.outline).sentences()
+        notes.append(self.describe_switched_off())
         with contextlib.suppress(ConfigError):  # there is no best, or its experiment exists in Python only
             notes.append(self._find_best().describe_lengths())
         return tuple(filter(None, notes))
+
+    def describe_switched_off(self) -> str:
+        """Return a sentence if the best configuration switches a part of the method off, as a strength of 0 does."""
+        best = self.table().iloc[0]
+        if self.outline.uses_pbt or pd.isna(best[self.outline.block.metric]):
+            return ""
+        definition = self._search and self._search.definition
+        neutral = neutral_values(definition.base, definition.spaces) if definition else {}
+        return describe_switched_off(group_by_trial(self.runs)[best["trial"]][0].values, self.runs, neutral)
 
     def missing(self) -> str:
         """Return a sentence that says how many runs have no result, and why; "" if all have one."""

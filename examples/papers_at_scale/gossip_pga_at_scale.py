@@ -34,7 +34,7 @@ def run(size, rule, steps=1):
     changes = rs.data.augmentations.RandomCrop(), rs.data.augmentations.RandomFlip()
     return rs.Simulation(
         data=size.images(rs.data.CIFAR10, augment=changes),
-        partition=rs.partitions.IID(clients=WORKERS),
+        partition=rs.partitions.Shared(clients=WORKERS),
         model=rs.models.ResNet(depth=20, norm="batch"),
         local=rs.Local(sgd, steps=steps, batch_size=BATCH, keep_state=True),
         rule=rule,

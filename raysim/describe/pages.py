@@ -86,7 +86,7 @@ PLUMBING = {
     "ClientState": "changed commit handed_out holds numbers",
     "Clients": "asked count exchange follow hold late measured passed protects received received_alone sent settled "
     "add_bits received_by sent_models skipped step stepped throw_away",
-    "Cohort": "batches delivered held_out layers running trains",
+    "Cohort": "batches delivered held_out layers running sequences trains",
     "Constants": "check",
     "Pull": "rows",
     "Regimes": "anchored at predicted_files printed",
@@ -96,8 +96,9 @@ PLUMBING = {
     "Simulation": "check cohort_size given_model",
     "JobReport": "from_json html to_json",
     "Study": "anchored count_runs printed",
-    "Sweep": "definition hold_open outline printed read_runs search",
-    "VariantSweep": "bare_winners_table cautions chart_searches printed values_text winner_runs winners_table",
+    "Sweep": "definition describe_switched_off hold_open outline printed read_runs search",
+    "VariantSweep": "bare_winners_table cautions chart_searches describe_switched_off printed values_text "
+    "winner_runs winners_table",
     "Term": "picked rows without_last",
     "Vocabulary": "notes",
     "streams": "mix square_root",

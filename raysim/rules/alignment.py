@@ -122,8 +122,8 @@ class FedGA(_Aligning):
 
     For K plain gradient steps of size α, a round is to first order K steps of gradient descent on
     f + ½ (β - α(K-1)/2) V, where V is the variance of the gradients. So plain averaging (β = 0) increases the variance,
-    β = α(K-1)/2 is neutral, and only a larger β aligns gradients. (This follows from the update; the authors' example,
-    β = 0.025 with α = 0.05 and K = 10, is below the neutral 0.225.)
+    every β above 0 works against that, and β = α(K-1)/2 is neutral. Values as large as that can break training. Start
+    from the authors' β = 0.025, for α = 0.05 and K = 10, and tune it.
 
     Paper: Dandi, Barba, Jaggi, Implicit Gradient Alignment in Distributed and Federated Learning, 2022,
     https://arxiv.org/abs/2106.13897; the round as in their code, github.com/epfml/GradientAlignment.

@@ -73,6 +73,7 @@ class TuningReport:
         sentences = [
             *table.notes,
             EDGE_NOTE if any(map(self.sweep.edges, self.sweep.variants)) else "",
+            *self.sweep.describe_switched_off(),
             *self._describe_doubts(quote_names),
             self.sweep.missing(),
         ]
@@ -161,6 +162,7 @@ class TuningReport:
             ""
             if numbers["settled"].all()
             else f"Of {len(numbers)} searches, {(~numbers['settled']).sum()} had not settled.",
+            *self.sweep.describe_switched_off(),
             LUCK_RULE,
             self.sweep.missing(),
         ]

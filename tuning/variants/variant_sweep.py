@@ -367,6 +367,7 @@ class VariantSweep:
         """Return sentences that qualify the comparison of the winners."""
         begun = self._begun()
         sentences = [EDGE_NOTE] if any(map(self.edges, begun)) else []
+        sentences += self.describe_switched_off()
         if mismatch := self._describe_mismatch():
             sentences.append(mismatch)
         elif len(next(iter(begun.values())).definition.seeds) > 1:
@@ -428,7 +429,7 @@ class VariantSweep:
         return f"Best by {measure}: {quote_few(best)}. The differences have not been tested."
 
     def cautions(self) -> list[str]:
-        """Return a sentence each on trials that failed, trials that have not ended, and winners at an edge."""
+        """Return sentences on methods that tuning switched off, failed and open trials, and winners at an edge."""
         sweeps = self.variants.items()
         affected = {
             "Some trials of {} failed, and might have been better.": [k for k, each in sweeps if each.failed],
@@ -439,7 +440,16 @@ class VariantSweep:
                 filter(self.edges, self._begun())
             ),
         }
-        return [text.format(name_cells(labels, self._grid)) for text, labels in affected.items() if labels]
+        others = [text.format(name_cells(labels, self._grid)) for text, labels in affected.items() if labels]
+        return [*self.describe_switched_off(), *others]
+
+    def describe_switched_off(self) -> list[str]:
+        """Return a sentence for each way in which winners switch a part of their method off."""
+        labels_by_text: dict[str, list[str]] = {}
+        for label, each in self._begun().items():
+            if text := each.describe_switched_off():
+                labels_by_text.setdefault(text, []).append(label)
+        return [f"{name_cells(labels, self._grid)}: {text}" for text, labels in labels_by_text.items()]
 
     def chart_searches(self) -> list[ChartGroup]:
         """Return each variant's trials against its fields, for a report."""
