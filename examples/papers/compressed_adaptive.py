@@ -7,9 +7,9 @@ https://arxiv.org/abs/2207.10046
 for later. The theory assumes that the network can fit its data exactly. No code of the authors was found, so the
 search's constants, its scale of 0.3 and the rivals' learning rates are our choices.
 
-**Ours** has a ResNet-8 and a DenseNet with six dense layers, both with batch normalisation. They learn 512 images for
-200 epochs, in batches of 64, and send 1 % or 10 % of each layer. In the distributed form, four workers each search on a
-quarter of the batch, and the server averages. Ratios for one worker are geometric means over its three tasks.
+**Ours** has a ResNet-8 and a DenseNet with six dense layers, both with batch normalisation. They learn 256 images for
+200 epochs, in batches of 64, and send 1 % of each layer. In the distributed form, four workers each search on a
+quarter of the batch, and the server averages. Ratios for one worker are geometric means over its two tasks.
 
 Result: To come.
 """
@@ -22,7 +22,7 @@ from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
 from raysim.report.view import View
 
 STUDIES = Path(__file__).parent / "studies"
-ALONE, DISTRIBUTED = ("ResNet, 1 %", "ResNet, 10 %", "DenseNet, 1 %"), ("four workers",)
+ALONE, DISTRIBUTED = ("ResNet, 1 %", "DenseNet, 1 %"), ("four workers",)
 TASKS = (*ALONE, *DISTRIBUTED)
 USUAL = ("lr 0.1", "lr 0.05", "lr 0.01")
 SHORT = ("data.shrink=1", "data.train=64", "rounds=3", "evaluate_every=1")
@@ -61,9 +61,7 @@ def growth(label):
 def draw(seeds):
     methods = lambda task: {method: f"{method}, {task}" for method in ("line search", "tuned", *USUAL)}
     view = lambda label, title: View(yscale="log", xlabel="steps", ylabel=label, title=title)
-    losses = [
-        ("loss", "round", methods(task), view("training loss", task)) for task in (ALONE[0], *TASKS[2:])
-    ]
+    losses = [("loss", "round", methods(task), view("training loss", task)) for task in TASKS]
     searches = {task: f"line search, {task}" for task in TASKS}
     return panels(seeds, [*losses, ("step", "round", searches, view("step before scaling", "Accepted step"))])
 

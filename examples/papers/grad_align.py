@@ -6,7 +6,7 @@ https://arxiv.org/abs/2106.13897
 **Their setting.** Each of 47 clients has one class of EMNIST, and ten take part in a round. They take ten steps on all
 of their data, for 2,000 rounds. A round of FedGA has two exchanges, as has their form of SCAFFOLD.
 
-**Ours** is the same with an MLP and 1,000 rounds. The classes are the numbers 00 to 46, made from pairs of MNIST's
+**Ours** is the same with an MLP and 600 rounds. The classes are the numbers 00 to 46, made from pairs of MNIST's
 digits, with 64 images each. FedAvg and FedProx are also tuned for twice the rounds. V is the variance of the clients'
 gradients in the second half of a run, at the authors' learning rate of 0.05. Outside their setting, GradAlign trains an
 MLP on 2,000 images of MNIST in one batch, a task chosen because small batches do better on it.

@@ -7,7 +7,7 @@ Learning Models, 2019, https://arxiv.org/abs/1905.10395
 for a fixed time. They use Nesterov's momentum and pulls of 0.1; EASGD meets at the same moments, with β = 0.43. On the
 authors' poster the two end level with four workers, and LSGD leads early with 16.
 
-**Ours** is the same with a small CNN, batches of 32 and 16 to 32 epochs. Each method's learning rate is tuned. Bits
+**Ours** is the same with an MLP, 16,000 images of 8 × 8 pixels, batches of 32 and 25 to 50 epochs. Each method's learning rate is tuned. Bits
 count both directions. Two more experiments put 16 workers in four machines with slow links, and let eight workers
 recover a matrix whose optima are symmetric.
 
@@ -26,13 +26,13 @@ RIVALS, TARGET = ("EASGD", "DOWNPOUR"), {"loss": 0.001}
 SIXTEEN = {name: f"{name}, 16" for name in ("LSGD", "EASGD", "EASGD with β = 0.9")}
 SHORT = (
     "data.shrink=1",
-    "model=MLP",
     "study.budget.sim_seconds=2",
     "evaluate_every=2",
     "study.tune.trials=2",
 )
 FULL = (
     "data.shrink=1",
+    "data.train=50000",
     "data.data.augment=[{name: RandomCrop, padding: 2}, RandomFlip]",
     "model=paper_tasks:CNN7",
     "local.batch_size=128",

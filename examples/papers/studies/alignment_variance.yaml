@@ -7,7 +7,7 @@ local: {optimizer: {name: SGD, lr: 0.05, weight_decay: 0.001}, steps: 10}
 rule: {name: FedGA, beta: 0.025}
 probes: [GradientVariance]
 cohort: 10
-rounds: 1000
+rounds: 600
 evaluate_every: 20
 study:
   seeds: 5

@@ -1,13 +1,14 @@
 # Leader SGD against its rivals with four workers of unequal speed, at equal simulated time.
 # From the authors' code: shared data, crops and flips, Nesterov's momentum, weight decay, the pulls, EASGD's β, and
 # exchanges of all workers at once after 16 steps each on average. Every method's learning rate is tuned.
-# Smaller than theirs: 16 x 16 pixels, a small CNN without dropout, batches of 32 for 128, and 16 epochs.
+# Smaller than theirs: 16,000 images of 8 x 8 pixels, an MLP, batches of 32 for 128, and about 25 epochs.
 data:
   name: paper_tasks:Images
   data: {name: CIFAR10, download: true, augment: [{name: RandomCrop, padding: 1}, RandomFlip]}
-  shrink: 2
+  train: 16000
+  shrink: 4
 partition: {name: Shared, clients: 4}
-model: CNN
+model: {name: MLP, hidden: [128]}
 local:
   optimizer: {name: SGD, lr: 0.01, momentum: 0.9, nesterov: true, weight_decay: 1.0e-4}
   keep_state: true
@@ -15,8 +16,8 @@ local:
   batch_size: 32
   work: equal time
 devices: {step_seconds: 0.01, speed: {name: LogNormal, sigma: 0.2}, up: 1.0e+8, down: 1.0e+8, latency: 0.001}
-rounds: 500
-evaluate_every: 20
+rounds: 250
+evaluate_every: 10
 study:
   seeds: 5
   variants:
@@ -29,12 +30,12 @@ study:
     DOWNPOUR:   # a round is one worker's exchange. Stale updates may need less momentum, so that is tuned too.
       rule: AsyncDownpour
       local: {optimizer.lr: 0.003, work: equal steps}
-      rounds: 2000
-      evaluate_every: 80
+      rounds: 1000
+      evaluate_every: 40
     LSGD on fixed shards:   # outside the paper's setting
       partition: {name: IID, clients: 4}
       rule: *leader
       over: *fixed
-  budget: {sim_seconds: 64}
-  tune: {trials: 8, recheck: 1, metric: accuracy, at: {last: 3}}
+  budget: {sim_seconds: 32}
+  tune: {trials: 6, recheck: 0, metric: accuracy, at: {last: 3}}
   plot: {metric: accuracy, against: [sim_seconds, bits_up]}

@@ -4,9 +4,10 @@
 data:
   name: paper_tasks:Images
   data: {name: CIFAR10, download: true, augment: [{name: RandomCrop, padding: 1}, RandomFlip]}
-  shrink: 2
+  train: 16000
+  shrink: 4
 partition: {name: Shared, clients: 16}
-model: CNN
+model: {name: MLP, hidden: [128]}
 local:
   optimizer: {name: SGD, lr: 0.02, momentum: 0.9, nesterov: true, weight_decay: 1.0e-4}
   keep_state: true
@@ -16,7 +17,7 @@ local:
 rule: {name: Leader, pull: 0.1, pull_at: both, global_link: 4.0e+6}
 devices: {step_seconds: 0.01, speed: {name: LogNormal, sigma: 0.2}, up: 1.0e+8, down: 1.0e+8, latency: 0.001}
 rounds: 1000
-evaluate_every: 8
+evaluate_every: 4
 study:
   seeds: 5
   variants:
@@ -25,6 +26,6 @@ study:
     four leaders:
       rule: {groups: 4, global_pull: 0.1, global_every: 4}
       over: {local.steps: auto, local.optimizer.momentum: null, rule.pull: null, rule.global_pull: null}
-  budget: {sim_seconds: 24}
-  tune: {trials: 12, recheck: 1, metric: accuracy}
+  budget: {sim_seconds: 12}
+  tune: {trials: 8, recheck: 0, metric: accuracy}
   plot: {metric: accuracy, against: sim_seconds}

@@ -3,9 +3,10 @@
 data:
   name: paper_tasks:Images
   data: {name: CIFAR10, download: true, augment: [{name: RandomCrop, padding: 1}, RandomFlip]}
-  shrink: 2
+  train: 16000
+  shrink: 4
 partition: {name: Shared, clients: 16}
-model: CNN
+model: {name: MLP, hidden: [128]}
 local:
   optimizer: {name: SGD, lr: 0.02, momentum: 0.9, nesterov: true, weight_decay: 1.0e-4}
   keep_state: true
@@ -13,16 +14,16 @@ local:
   batch_size: 32
   work: equal time
 devices: {step_seconds: 0.01, speed: {name: LogNormal, sigma: 0.2}, up: 1.0e+8, down: 1.0e+8, latency: 0.001}
-rounds: 250
-evaluate_every: 10
+rounds: 125
+evaluate_every: 4
 study:
   seeds: 5
   variants:
     LSGD, 16:
       rule: {name: Leader, pull: 0.1, pull_at: both, groups: 4, global_pull: 0.1, global_every: 4}
       local.steps: 4
-      rounds: 1000
-      evaluate_every: 32
+      rounds: 500
+      evaluate_every: 16
       over: {local.optimizer.momentum: null, rule.pull: null, rule.global_pull: null}
     EASGD, 16:
       rule: {name: EASGD, beta: 0.43}
@@ -30,6 +31,6 @@ study:
     EASGD with β = 0.9, 16:
       rule: {name: EASGD, beta: 0.9}
       over: *fixed
-  budget: {sim_seconds: 32}
-  tune: {trials: 6, recheck: 1, metric: accuracy, at: {last: 3}}
+  budget: {sim_seconds: 16}
+  tune: {trials: 6, recheck: 0, metric: accuracy, at: {last: 3}}
   plot: {metric: accuracy, against: sim_seconds}
