@@ -115,8 +115,11 @@ head_start_ray_commands:
   - >-
     (RAY_AUTH_MODE=token setsid ~/raysim-env/bin/python ~/raysim/cluster/fallback.py
     >> /tmp/ray/fallback.log 2>&1 < /dev/null &)
-worker_start_ray_commands:
+worker_start_ray_commands:       # without the image's CUDA libraries, which would mix with torch's own
   - ~/raysim-env/bin/ray stop
   - >-
+    (RAY_AUTH_MODE=token setsid ~/raysim-env/bin/python ~/raysim/cluster/drain.py aws $RAY_HEAD_IP:6379
+    >> ~/raysim-drain.log 2>&1 < /dev/null &)
+  - >-
     export PATH=$HOME/raysim-env/bin:$PATH RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0; ulimit -n 65536;
-    ray start --address=$RAY_HEAD_IP:6379 --metrics-export-port=8080
+    unset LD_LIBRARY_PATH; ray start --address=$RAY_HEAD_IP:6379 --metrics-export-port=8080

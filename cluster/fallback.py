@@ -127,7 +127,7 @@ def alone(path: str) -> TextIO:
             lock.seek(0)
             with contextlib.suppress(ValueError, OSError):  # it has not written its id yet, or has just ended
                 pid = int(lock.read())
-                if "fallback" in Path(f"/proc/{pid}/cmdline").read_text():
+                if Path(sys.argv[0]).name in Path(f"/proc/{pid}/cmdline").read_text():
                     os.kill(pid, signal.SIGTERM)
             time.sleep(0.1)
     lock.truncate(0)

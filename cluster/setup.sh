@@ -56,3 +56,9 @@ ln -sf "$VIRTUAL_ENV/bin/ray" "$VIRTUAL_ENV/bin/raysim" "$HOME/.local/bin/"
 [ -z "${3:-}" ] || uv pip freeze | # each node has its own build of torch, and the libraries of that build
   sed -n '/^torch/d; /^cuda-/d; /^nvidia-/d; s/^\([A-Za-z0-9_.-]*==[^+]*\).*/\1/p' >"$versions"
 "$VIRTUAL_ENV/bin/python" -c 'import ray, torch, raysim; print("ray", ray.__version__, "torch", torch.__version__)'
+if [ "$build" = cuda ]; then # in the environment in which Ray starts; better to fail here than in a run
+  env -u LD_LIBRARY_PATH "$VIRTUAL_ENV/bin/python" -c 'import raysim, torch
+torch.nn.Conv2d(3, 8, 3).cuda()(torch.ones(2, 3, 8, 8).cuda()).sum().backward()
+torch.cuda.synchronize()
+print("a convolution runs on", torch.cuda.get_device_name())'
+fi

@@ -154,7 +154,8 @@ def test_azure_s_identity_outlives_ray_down():
 
 def test_the_three_clouds_differ_in_nothing_else():
     own = {"provider", "available_node_types", "head_setup_commands", "worker_setup_commands"}
-    aws, gcp, azure = ({k: v for k, v in launcher(name).items() if k not in own} for name in CLOUDS)
+    common = lambda name: str({k: v for k, v in sorted(launcher(name).items()) if k not in own})
+    aws, gcp, azure = (common(name).replace(f"drain.py {name}", "drain.py") for name in CLOUDS)
     assert aws == gcp == azure
 
 

@@ -75,6 +75,12 @@ def test_setup_installs_a_torch_with_kernels_for_the_gpu(tmp_path, gpus, said):
     assert (done.returncode == 0) == said.startswith("whl")
 
 
+@pytest.mark.parametrize(("build", "fails"), [("cuda", True), ("cpu", False)])
+def test_setup_fails_if_no_convolution_runs_on_the_gpu(tmp_path, build, fails):
+    python = '#!/bin/sh\ncase "$2" in *Conv2d*) exit 1 ;; esac\n'
+    assert (ran(tmp_path, "setup.sh", [build], python=python).returncode != 0) == fails
+
+
 def test_workers_get_the_versions_that_the_head_has(tmp_path):
     versions = tmp_path / "raysim/cluster/versions.txt"
     first = ran(tmp_path, "setup.sh", ["cpu", "s3fs", "aws"])
@@ -114,10 +120,10 @@ def test_roles_and_bucket_are_made_and_left_where_they_are(tmp_path):
     assert "arn:aws:s3:::other/*" in asked
 
 
-def ran(home, name, words, gpus=""):
+def ran(home, name, words, gpus="", python="#!/bin/sh\n"):
     """A script, on a machine with nothing but these programs."""
     (home / "raysim/cluster").mkdir(parents=True, exist_ok=True)
-    programs = {"bin/uv": UV, "bin/aws": AWS, "raysim-env/bin/python": "#!/bin/sh\n"}
+    programs = {"bin/uv": UV, "bin/aws": AWS, "raysim-env/bin/python": python}
     programs["bin/nvidia-smi"] = f"#!/bin/sh\n[ -n '{gpus}' ] && echo '{gpus}'\n"
     for path, script in programs.items():
         (home / path).parent.mkdir(parents=True, exist_ok=True)

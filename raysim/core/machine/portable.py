@@ -30,6 +30,8 @@ def choose_kernels() -> None:
     """Select the kernels; the libraries must not be loaded yet."""
     # Without it, products on GPUs are not deterministic.
     os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")
+    # Torch would hand some products on GPUs to Triton, which needs a C compiler and Python's headers.
+    os.environ.setdefault("TORCH_DISABLE_NATIVE_JIT", "1")
     if ACTIVE:
         os.environ.update(KERNELS)
 
