@@ -10,13 +10,14 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
 import threading
 import warnings
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +41,11 @@ LONGEST_TMPDIR = 35
 
 ATTEMPTS = 3
 """Ray gives its processes a fixed time to start, which a busy machine or a slow disk can exceed."""
+
+PATIENT = {"RAY_agent_register_timeout_ms": "300000", "RAY_worker_register_timeout_seconds": "300"}
+"""Ray's limits for the start of its agents and workers, after an attempt has failed."""
+
+AGENT_PORTS = ("metrics_agent_port", "metrics_export_port", "runtime_env_agent_port")
 
 _started: list[str] = []
 
@@ -116,7 +122,8 @@ def _start_with_retries(options: dict[str, Any]) -> None:
 
     for attempt in range(1, ATTEMPTS + 1):
         earlier = set(psutil.pids())
-        with _on_this_machine_only(), without_api_server(), block_batch_signals():
+        patience = _wait_for_slow_agents() if attempt > 1 else nullcontext()
+        with _on_this_machine_only(), without_api_server(), block_batch_signals(), patience:
             try:
                 ray.init(address="local", include_dashboard=False, **options)
                 return
@@ -137,6 +144,30 @@ def _start_with_retries(options: dict[str, Any]) -> None:
             f"{os.getloadavg()[0]:.1f} on {os.cpu_count()} cores) and a slow or full disk. Try again later, or set "
             f"RAY_TMPDIR to a folder on a local disk. Ray's logs are in {logs}{kept}."
         )
+
+
+def _wait_for_slow_agents() -> AbstractContextManager[None]:
+    """A Ray that starts within this context gives its agents minutes to start.
+
+    A raylet gives up after 15 seconds, which no setting changes, if it must learn its agents' ports from them. So they
+    are chosen here. A first attempt leaves them to Ray, since another program may take a port before it is used.
+    """
+    for name, value in PATIENT.items():
+        os.environ.setdefault(name, value)
+    start_raylet = ray_internals.start_raylet
+
+    def start_with_ports(node: Any, *arguments: Any, **named: Any) -> None:
+        with ExitStack() as stack:
+            for name in AGENT_PORTS:
+                free = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+                setattr(ray_internals.parameters_of(node), name, free.getsockname()[1])
+        # The raylet has no option for this port, and always waits for its file. Only the dashboard would use it.
+        ray_internals.persist_port(
+            node.get_session_dir_path(), node.node_id, "dashboard_agent_listen_port", -1
+        )
+        start_raylet(node, *arguments, **named)
+
+    return ray_internals.NAMES.replace("start_raylet", start_with_ports)
 
 
 def _end_failed_start(earlier: set[int]) -> None:

@@ -12,6 +12,7 @@ _PATHS = {
     "SHM_THRESHOLD": "ray._private.ray_constants:REQUIRE_SHM_SIZE_THRESHOLD",
     "STORE_MINIMUM": "ray._private.ray_constants:OBJECT_STORE_MINIMUM_MEMORY_BYTES",
     "STORE_SHARE": "ray._private.ray_constants:DEFAULT_OBJECT_STORE_MEMORY_PROPORTION",
+    "DrainNodeReason": "ray.core.generated.autoscaler_pb2:DrainNodeReason",
     "GcsClient": "ray._raylet:GcsClient",
     "JobID": "ray._raylet:JobID",
     "Node": "ray._private.node:Node",
@@ -24,6 +25,7 @@ _PATHS = {
     "global_node": "ray._private.worker:_global_node",
     "key_value_store": "ray.experimental.internal_kv:internal_kv_get_gcs_client",
     "node_address": "ray._private.services:get_node_ip_address",
+    "persist_port": "ray._raylet:persist_port",
     "shared_memory": "ray._private.utils:get_shared_memory_bytes",
     "start_api_server": "ray._private.services:start_api_server",
     "start_log_monitor": "ray._private.node:Node.start_log_monitor",
@@ -52,6 +54,11 @@ FIELDS = {
     ],
 }
 """Private fields of Tune's objects that sweeps read or set."""
+
+
+def parameters_of(node: Any) -> Any:
+    """Return the ``RayParams`` with which a ``Node`` starts its processes."""
+    return node._ray_params
 
 
 def settings_of_pbt(scheduler: Any) -> tuple[float, float, float, tuple[float, float]]:

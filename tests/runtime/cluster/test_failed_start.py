@@ -51,7 +51,10 @@ def restore_shared_ray():
 
 
 @pytest.fixture(autouse=True)
-def without_ray():
+def without_ray(monkeypatch):
+    for name in local_ray.PATIENT:  # so that they are removed again
+        monkeypatch.setenv(name, "")
+        monkeypatch.delenv(name)
     ray.shutdown()
     yield
     ray.shutdown()
@@ -71,6 +74,22 @@ def test_the_second_attempt_succeeds_and_nothing_is_left_of_the_first(tmp_path, 
     assert not list(filter(alive, first))
     assert local_ray.started_here()
     assert ray.get(ray.remote(lambda: os.getpid()).remote()) != os.getpid()
+
+
+SLOW_AGENTS = """import sys, time
+if any(word.endswith("agent.py") or word.endswith("agent/main.py") for word in sys.orig_argv[:3]):
+    time.sleep(20)
+"""
+
+
+@pytest.mark.exhaustive  # it waits for a minute
+def test_agents_that_always_start_too_slowly_for_ray_get_more_time(tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(SLOW_AGENTS)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    with pytest.warns(UserWarning, match="tries again"):
+        local_ray.start()
+    read = ray.remote(runtime_env={"env_vars": {"WORD": "late"}})(lambda: os.environ["WORD"])
+    assert ray.get(read.remote()) == "late"
 
 
 def test_the_last_failure_is_explained(monkeypatch):
