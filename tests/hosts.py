@@ -23,6 +23,7 @@ class Direct:
 
         class Call:
             remote = staticmethod(method)
+            options = staticmethod(lambda **_: Call)
 
         return Call
 
@@ -32,7 +33,7 @@ class DirectPool(ActorPool):
 
     def __init__(self, setup, number):
         self.lines, self.near = [None] * number, [True] * number
-        self.nodes, self.heavy, self.evaluated = [""] * number, False, None
+        self.nodes, self.heavy = [""] * number, False
         self.kernels, self.form = [], setup.form
         self.absent = {}
         self.actors = [Direct(setup) for _ in range(number)]

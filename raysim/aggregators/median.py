@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from torch import Tensor
 
@@ -20,6 +21,8 @@ class Median(Aggregator):
     Paper: Yin, Chen, Ramchandran, Bartlett, Byzantine-Robust Distributed Learning: Towards Optimal Statistical Rates,
     2018, https://arxiv.org/abs/1803.01498.
     """
+
+    by_coordinate: ClassVar[bool] = True
 
     def combine(self, rows_CP: Tensor, key: Tensor, before_P: Tensor) -> Tensor:
         """Return the medians."""

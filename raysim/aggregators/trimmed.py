@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -26,6 +27,8 @@ class TrimmedMean(Aggregator):
         trim: b, at least the number of Byzantine rows: a number, or a share below 0.5, rounded up. 2 b must be less
             than the number of rows.
     """
+
+    by_coordinate: ClassVar[bool] = True
 
     trim: Part
 

@@ -25,6 +25,7 @@ from dataclasses import replace
 from typing import Any
 
 import numpy as np
+import torch
 from scipy.sparse import csr_array
 from torch import Size, Tensor, nn
 
@@ -53,10 +54,11 @@ from raysim.channel.uncounted import timed_work, warn_of_free_tensors
 from raysim.clock.collectives import Collective, all_gather, all_reduce
 from raysim.clock.round_clock import RoundClock
 from raysim.core import streams
-from raysim.core.interfaces import Dataset
+from raysim.core.interfaces import Aggregator, Dataset
 from raysim.core.own_code import UNKNOWN_STEP_SIZE
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Deferred, Server, ServerState
+from raysim.core.traits import trait
 from raysim.core.warning_categories import GpuMemoryWarning, ResultWarning, UnusedFieldWarning
 from raysim.engine.cohort import Cohort
 from raysim.engine.kinds import Kinds
@@ -547,6 +549,32 @@ class Clients(Ledger):
         require_gatherable(self.number, width or self._P)
         request = Exchange(function, shared, self.plan, "rows", measure)
         return _unwrap(self.exchange(request, compressor)[0].parts)
+
+    def combine(
+        self, aggregator: Aggregator, function: Callable[..., Any], *shared: Any, before_P: Tensor
+    ) -> Tensor:
+        """An aggregator's result for the rows that ``function`` returns, [P]; arguments as for ``mean``.
+
+        Running statistics are aggregated apart from them. If the aggregator works coordinate by coordinate, each node
+        of a cluster takes a slice of the columns, and no process needs all rows.
+
+        Args:
+            aggregator: combines the rows.
+            function: a client function.
+            shared: values for all clients.
+            before_P: the aggregator's result in the previous round, or zeros.
+        """
+        key = self.key("aggregate")
+        can_divide = trait(aggregator, "by_coordinate", inherited=False) and not self.kinds
+        if can_divide and getattr(self.fleet, "combines_rows", lambda _: False)(4 * self.number * self._P):
+            combine = functools.partial(aggregator.combine, key=key, before_P=torch.empty(0))
+            request = Exchange(function, shared, self.plan, "rows", combine=combine)
+            return self.exchange(request)[0].parts[0][0]
+        combined_P = aggregator.combine(self.rows(function, *shared), key, before_P)
+        beside = self.statistics
+        if beside and beside.moved_CS is not None and not aggregator.keeps:
+            beside.moved_S = aggregator.combine(beside.moved_CS, key, torch.zeros_like(beside.begun_S))
+        return combined_P
 
     def run(self, function: Callable[..., Any], *shared: Any, look: bool = False) -> Any:
         """Run ``function`` on the clients, which change their own rows and send nothing.

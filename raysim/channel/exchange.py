@@ -32,7 +32,7 @@ Node = tuple[int, int]
 
 ROWS_LIMIT = 4 << 30  # bytes of client rows that one process may gather
 HEAVY = 1 << 20
-"""Bytes of a sum above which a node adds those of its actors: sending takes longer than a call."""
+"""Bytes of a sum above which nodes add those of their actors, and then slices: sending takes longer than calls."""
 
 
 @dataclass(frozen=True)
@@ -88,6 +88,8 @@ class Exchange:
         encoded: see ``Clients.mean``.
         latest_S: see ``BlockStatistics``.
         repeat: how often clients have sent a message of this name in the round; each has other random numbers.
+        combine: for ``reduce="rows"``, turns any columns of all rows [C, K] into those of one row [K]. The fleet then
+            returns that row alone, [1, P]. Only for fleets whose ``combines_rows`` says so.
     """
 
     function: Callable[..., Any]
@@ -109,6 +111,7 @@ class Exchange:
     encoded: Encoded | None = None
     latest_S: Tensor | None = None
     repeat: int = 0
+    combine: Callable[[Tensor], Tensor] | None = None
 
     @property
     def values(self) -> tuple[Any, ...]:
@@ -285,7 +288,8 @@ def require_gatherable(clients: int, width: int) -> None:
     if need > ROWS_LIMIT:
         raise ConfigError(
             f"Gathering the rows of {clients} clients needs {need / 1e9:.1f} GB in one place, above the limit "
-            f"of {ROWS_LIMIT / 1e9:.1f} GB. Use a smaller cohort or model, or a rule that works on sums."
+            f"of {ROWS_LIMIT / 1e9:.1f} GB. Use a smaller cohort or model, or a rule that works on sums. "
+            "With placement.actors, Robust with Median or TrimmedMean has no such limit."
         )
 
 

@@ -352,6 +352,10 @@ class Aggregator(Plugin):
     keeps: ClassVar[bool] = False
     """It starts from its result in the previous round."""
 
+    by_coordinate: ClassVar[bool] = False
+    """Each column of its result depends only on that column of the rows, so that actors can divide the columns.
+    ``before_P`` is then empty. Subclasses do not inherit this."""
+
     def fit(self, rows: int) -> None:
         """Raise ConfigError if it cannot combine this many rows."""
 

@@ -50,8 +50,9 @@ Trait = Literal[
     "takes_logits",
     "tests_training_data",
     "vocabulary_from_path",
-    # models, compressors and topologies
+    # models, compressors, aggregators and topologies
     "adapts_model",
+    "by_coordinate",
     "drawn_as",
     "for_sums",
     "from_tokenizer_folder",

@@ -45,7 +45,7 @@ from raysim.engine.own.plain_network import function_of
 from raysim.engine.public_examples import PublicExamples, public_examples
 from raysim.engine.round_plan import RoundPlan, Shards, Tasks
 from raysim.engine.rows.kind_rows import KindRows
-from raysim.engine.rows.mixing import Mixing, mix
+from raysim.engine.rows.mixing import Mixing, columns_of, mix
 from raysim.engine.rows.personal_layers import layout_of
 from raysim.engine.rows.row_store import RowStore
 from raysim.engine.rows.sent_updates import SentUpdates
@@ -223,9 +223,12 @@ class Host:
 
     # ---- rows that clients keep ------------------------------------------------------------------------------
 
-    def pick(self, name: str, ids: np.ndarray) -> np.ndarray:
-        """Return copies of some clients' rows, for another process."""
-        return self.rows.pick(name, ids).cpu().numpy()
+    def pick(self, name: str, ids: np.ndarray, turn: tuple[int, int] | None = None) -> np.ndarray:
+        """Return copies of some clients' rows for another process; of their columns in a turn of a ``Mixing``."""
+        if turn is None:
+            return self.rows.pick(name, ids).cpu().numpy()
+        self.rows.require_slots(ids, name)
+        return self.rows.pick(name, ids, columns_of(turn, self.rows, name)).cpu().numpy()
 
     @with_gpu_arithmetic
     def mix(self, name: str, mixing: Mixing, halo_ids: Sequence[np.ndarray] = (), *halo: np.ndarray) -> int:
@@ -235,12 +238,10 @@ class Host:
             name: name of the rows.
             mixing: rows of the matrix for clients of this host.
             halo_ids: neighbours on other hosts, by host.
-            halo: their rows.
+            halo: their rows, as ``pick`` gives them for the mixing's turn.
         """
-        ids_H = np.concatenate([np.empty(0, np.int64), *halo_ids])
-        halo_HP = torch.from_numpy(np.concatenate(halo)).to(self.device) if halo else None
         # Safe to retry: mix replaces the rows only at its end.
-        self.stacks.alone(lambda: mix(self.rows, name, mixing, ids_H, halo_HP))
+        self.stacks.alone(lambda: mix(self.rows, name, mixing, halo_ids, list(map(as_tensor, halo))))
         return self.rows.widths[name]
 
     # ---- evaluation ------------------------------------------------------------------------------------------

@@ -25,6 +25,9 @@ from raysim.engine.examples.computed_order import AnyOrder
 from raysim.engine.examples.shared_examples import Sharing
 from raysim.engine.step_sizes import Stretch
 
+SIMILAR_WORK = 1.25
+"""Clients whose work differs by less than this factor may trade places between shares."""
+
 
 class IndexVectors(Sequence[np.ndarray]):
     """A list of index vectors, one for each client, stored in two arrays for any number of clients.
@@ -250,12 +253,48 @@ def _split_cohort(number: int, block: int, shares: int, neighbours: bool) -> tup
     if neighbours or shares == 1:
         return np.arange(number), np.arange(blocks + 1) * number // blocks
     shares = min(shares, number)
-    place_RS = np.arange(-(-number // shares) * shares).reshape(-1, shares)
-    place_RS[1::2] = place_RS[1::2, ::-1].copy()
-    place, sizes_S = place_RS.T.reshape(-1), np.count_nonzero(place_RS < number, axis=0)
+    share_C = _snake_order(number, shares)
+    sizes_S = np.bincount(share_C)
     first_S, each = np.cumsum(sizes_S) - sizes_S, blocks // shares
     starts = first_S[:, None] + np.arange(each) * sizes_S[:, None] // each
-    return place[place < number], np.append(starts.reshape(-1), number)
+    return np.argsort(share_C, kind="stable"), np.append(starts.reshape(-1), number)
+
+
+def _snake_order(number: int, shares: int) -> np.ndarray:
+    """Return the share of each of so many clients. Those left over are spread, since neighbours share a GPU."""
+    turns, left = divmod(number, shares)
+    dealt = [np.arange(shares)] * turns + [np.arange(left) * shares // max(left, 1)]
+    return np.concatenate([turn[::-1] if k % 2 else turn for k, turn in enumerate(dealt)])
+
+
+def _keep_at_home(ids_C: np.ndarray, work_C: np.ndarray, shares: int) -> np.ndarray:
+    """Return the places of ``_split_cohort``, with as many clients as possible in the share of their id mod shares.
+
+    Clients only trade places with others of similar work, so the shares stay as even. Since a client's home is fixed,
+    the rows that it keeps seldom move, and the result does not depend on earlier rounds.
+
+    Args:
+        ids_C: the clients, by decreasing work.
+        work_C: their work.
+        shares: number of shares.
+    """
+    shares = min(shares, len(ids_C))
+    level_C = (np.log(work_C) / math.log(SIMILAR_WORK)).astype(np.int64) * shares
+    wanted_C, offered_C = (
+        _numbered(level_C + share_C) for share_C in (ids_C % shares, _snake_order(len(ids_C), shares))
+    )
+    away = np.flatnonzero(~np.isin(wanted_C, offered_C))
+    taken_C = wanted_C.copy()
+    taken_C[away[np.argsort(wanted_C[away])]] = np.setdiff1d(offered_C, wanted_C)
+    return np.argsort(taken_C // len(ids_C) % shares, kind="stable")
+
+
+def _numbered(key_C: np.ndarray) -> np.ndarray:
+    """Return key * C + k for the k-th occurrence of each key, so that all differ."""
+    order = np.argsort(key_C, kind="stable")
+    numbered_C = key_C * len(key_C)
+    numbered_C[order] += np.arange(len(order)) - key_C[order].searchsorted(key_C[order])
+    return numbered_C
 
 
 def lr_of_round(local: Local, shards: Shards, round: int, pace: float = 1.0) -> float:
@@ -274,11 +313,12 @@ def plan_round(
     tasks: Tasks = ALIKE,
     shares: int = 1,
     pace: float = 1.0,
+    homes: bool = False,
 ) -> RoundPlan:
     """Order a cohort by work and divide it into blocks of at most ``block`` clients, equal in size to within one.
 
     With ``neighbours``, blocks hold consecutive ids and are ordered by work only inside, for rules whose clients
-    exchange messages with the clients next to them.
+    exchange messages with the clients next to them. With ``homes``, each client stays in one share if it can.
     """
     sizes = shards.sizes_N[ids]
     place, bounds = _split_cohort(len(ids), block, shares, neighbours)
@@ -287,7 +327,10 @@ def plan_round(
         keys.append(-tasks.steps_C)
     if neighbours:
         keys.append(np.repeat(np.arange(len(bounds) - 1), np.diff(bounds)))
-    order = np.lexsort(keys)[place]
+    by_work = np.lexsort(keys)
+    if homes and shares > 1 and not neighbours and len(ids):
+        place = _keep_at_home(ids[by_work], local.work_of(sizes, tasks.steps_C)[by_work], shares)
+    order = by_work[place]
     ids, sizes = ids[order], sizes[order]
     lr, blocks = lr_of_round(local, shards, round, pace), len(bounds) - 1
     weight = sizes.astype(np.float64)
@@ -329,14 +372,19 @@ def plan_tasks(
     )
 
 
+def even_runs(items: int, actors: int) -> list[tuple[int, int]]:
+    """Return the items begin..end-1 of each actor. Those with more lie apart, and so share fewer GPUs and machines."""
+    return list(itertools.pairwise(-(-a * items // actors) for a in range(actors + 1)))
+
+
 def blocks_by_actor(plan: RoundPlan, local: Local, shards: Shards, actors: int) -> list[tuple[int, int]]:
     """Return the blocks begin..end-1 of each actor, so that the busiest has as little work (examples seen) as possible.
 
     No actor is without work unless there are fewer blocks than actors.
     """
     blocks = len(plan.bounds) - 1
-    if blocks <= actors:  # idle actors lie between the busy ones, which then share fewer GPUs and machines
-        return list(itertools.pairwise(-(-a * blocks // actors) for a in range(actors + 1)))
+    if blocks <= actors:
+        return even_runs(blocks, actors)
     work = local.work_of(shards.sizes_N[plan.ids_C], plan.tasks.steps_C)
     done = np.concatenate([[0], np.cumsum(work)])[plan.bounds].tolist()
 

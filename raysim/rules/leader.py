@@ -160,7 +160,7 @@ class Leader(Rule):
         if self.pull_at != "communication":
             state = {"leaders": rows_GP, "groups": torch.from_numpy(group_N)}
             if self.global_pull > 0:
-                state["global_leader"] = top_P if meets else server.state.get("global_leader", server.x_P)
+                state["global_leader"] = top_P if meets else self._last_leaders(server)[1]
             return server.at(observed_mean(clients), **state)
         near = Table(rows_GP, group_N) if self.pull > 0 else None
         return server.at(clients.observed_model(pull_to_leaders, self, near, top_P if meets else None))

@@ -34,7 +34,10 @@ class LocalOnly(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """The cohort trains; nothing is sent."""
         start_P = begun(server)
-        change_P = clients.run(trained_alone, Message(start_P, bits=0), look=True)
+        start = Message(start_P, bits=0)
+        if clients.number == clients.total and not clients.kinds:
+            return server.at(clients.observed_model(train_own_models, start), start=start_P)
+        change_P = clients.run(trained_alone, start, look=True)
         return server.at(server.x_P + clients.participation * change_P, start=start_P)
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
@@ -48,11 +51,15 @@ class LocalOnly(Rule):
 
 def begun(server: Server) -> Tensor:
     """The initial model, from which clients that join later start too."""
-    return server.state.get("start", server.x_P)
+    return server.state["start"] if "start" in server.state else server.x_P  # noqa: SIM401 (reading fetches it)
+
+
+def train_own_models(cohort: Cohort, start_P: Tensor) -> Tensor:
+    """Train the clients' own models, and return them, [C, P]."""
+    return cohort.train(cohort.state.rows("model", start_P), inplace=True)
 
 
 def trained_alone(cohort: Cohort, start_P: Tensor) -> Tensor:
     """Train the clients' own models; returns the change, [C, P]."""
-    x_CP = cohort.state.rows("model", start_P)
-    before_CP = x_CP.clone()
-    return torch.sub(cohort.train(x_CP, inplace=True), before_CP, out=before_CP)
+    before_CP = cohort.state.rows("model", start_P).clone()
+    return torch.sub(train_own_models(cohort, start_P), before_CP, out=before_CP)

@@ -25,9 +25,10 @@ class Robust(Rule):
     ``Mean`` this is ``Averaging`` with uniform weights. Aggregators with a memory, such as ``CenteredClipping``, start
     from the last round's Δ.
 
-    The server needs the rows of the whole cohort in memory. A client whose training diverges counts as a Byzantine one:
-    the run continues as long as A returns finite numbers. Running statistics of batch normalisation are aggregated
-    separately, so that they do not affect distances between rows.
+    The server needs the rows of the whole cohort in memory; with ``Median`` and ``TrimmedMean``, actors divide their
+    columns instead. A client whose training diverges counts as a Byzantine one: the run continues as long as A returns
+    finite numbers. Running statistics of batch normalisation are aggregated separately, so that they do not affect
+    distances between rows.
 
     Paper: Yin, Chen, Ramchandran, Bartlett, Byzantine-Robust Distributed Learning: Towards Optimal Statistical Rates,
     2018, https://arxiv.org/abs/1803.01498; each aggregator has its own.
@@ -57,12 +58,8 @@ class Robust(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and send their update, and the server sees all of them."""
-        rows_CP = clients.rows(local_update, server.x_P)
+        before_P = server.state.get("aggregate", torch.zeros_like(server.x_P))
+        delta_P = clients.combine(self.aggregator, local_update, server.x_P, before_P=before_P)
         clients.ignore_diverged_clients()
-        before_P, key = server.state.get("aggregate", torch.zeros_like(server.x_P)), clients.key("aggregate")
-        delta_P = self.aggregator.combine(rows_CP, key, before_P)
-        beside = clients.statistics
-        if beside and beside.moved_CS is not None and not self.aggregator.keeps:
-            beside.moved_S = self.aggregator.combine(beside.moved_CS, key, torch.zeros_like(beside.begun_S))
         kept = {"aggregate": delta_P} if self.aggregator.keeps else {}
         return server.step(self.server, -delta_P, **kept)

@@ -448,8 +448,8 @@ class Coordinator:
 
     def restore(self) -> None:
         """Return to the last checkpoint, or to the start if there is none."""
+        self.record.load_rows(self)
         last = self.record.last
-        self.fleet.load_rows(last.rows() if last else [])
         if last is None:
             self.tally = self._new_tally()
             self.server = Server(self.ready.initial())

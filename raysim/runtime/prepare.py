@@ -171,7 +171,16 @@ class Prepared:
         sim = self.simulation
         own = sim.rule.own_models
         pace = pace_of(sim.rule, self.cohort)
-        return plan_round(sim.local, self.shards, ids, round, self.block, own, tasks, self.shares, pace)
+        homes = self.shares > 1 and self._has_moving_rows
+        return plan_round(
+            sim.local, self.shards, ids, round, self.block, own, tasks, self.shares, pace, homes
+        )
+
+    @functools.cached_property
+    def _has_moving_rows(self) -> bool:
+        """True if clients may keep rows, and rounds have other cohorts."""
+        sizes = self.sizes
+        return self.cohort < self.shards.number and sizes.kept_client + sizes.maybe_kept > 0
 
     @property
     def batch(self) -> int:

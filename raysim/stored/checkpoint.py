@@ -3,6 +3,7 @@
 checkpoints/000050/manifest.json         round, totals, sizes and digests of the files, what the run began with
                    server.safetensors    the model and the rule's state
                    rows-0.safetensors    what clients keep from round to round, a file for each host
+                   rows.url              in place of these, only in a working folder: the URL that has them
 
 A folder without a manifest is not a checkpoint: the manifest is written last and deleted first. On a disk the files are
 written to a temporary folder, which is renamed once it is complete.
@@ -49,6 +50,9 @@ from raysim.stored.manifest import (
     verify,
     with_digest,
 )
+from raysim.stored.remote_rows import RowFile
+
+ROWS_URL = "rows.url"
 
 Keep = int | Literal["all"]
 """How many checkpoints remain, counted from the newest. Two by default, in case the newest one is damaged."""
@@ -92,8 +96,22 @@ class Checkpoint:
         return Server(x_P, self.manifest["round"], state)
 
     def rows(self) -> list[Path]:
-        """Return the files with the clients' rows."""
+        """Return the files with the clients' rows. Those that are still behind a URL are downloaded.
+
+        Raises:
+            CheckpointError: one of those cannot be read, or is damaged.
+        """
+        for file in self.remote_rows():
+            if not (self.folder / file.name).exists():
+                file.download(self.folder)
         return [self.folder / name for name in checkpoint_files(self.manifest)[1:]]
+
+    def remote_rows(self) -> list[RowFile]:
+        """Return the files with the clients' rows if this copy has left them behind their URL, else none."""
+        url = storage.text(self.folder, ROWS_URL)
+        sizes, digests = (self.manifest.get(field, {}) for field in ("files", "digests"))
+        names = checkpoint_files(self.manifest)[1:]
+        return [RowFile(url, name, sizes.get(name), digests.get(name)) for name in names] if url else []
 
 
 # ---- writing ---------------------------------------------------------------------------------------------------------
@@ -107,6 +125,7 @@ def save(
     place: Path | str | None = None,
     require_owner: Callable[[], None] = lambda: None,
     keep: Keep = 2,
+    uploaded: Sequence[RowFile] = (),
 ) -> Checkpoint:
     """Write a checkpoint under ``root/checkpoints`` and delete the oldest.
 
@@ -118,15 +137,16 @@ def save(
         place: the run's folder as the user named it, if ``root`` is a working folder.
         require_owner: called before the checkpoint gets its name; raises if another process owns the folder.
         keep: number of checkpoints that remain.
+        uploaded: the clients' rows, if their hosts have written them behind a URL; ``save_rows`` is then not called.
 
     Raises:
         CheckpointError: the disk refused. Earlier checkpoints are intact.
     """
-    final = root / "checkpoints" / f"{server.round:06d}"
+    final = root / folder_name(server.round)
     partial = storage.temporary(final)
     try:
         final.parent.mkdir(exist_ok=True)  # without parents: the run's folder may have been renamed
-        manifest = _write_files(partial, server, save_rows, facts)
+        manifest = _write_files(partial, server, save_rows, facts, uploaded)
         require_owner()
         _rename(partial, final)
         storage.flush(final.parent)
@@ -143,18 +163,31 @@ def save(
     return Checkpoint(final, manifest)
 
 
+def folder_name(round: int) -> str:
+    """Return where a run's folder has the checkpoint of a round."""
+    return f"checkpoints/{round:06d}"
+
+
 def _write_files(
-    folder: Path, server: Server, save_rows: Callable[[Path], int], facts: dict[str, Any]
+    folder: Path,
+    server: Server,
+    save_rows: Callable[[Path], int],
+    facts: dict[str, Any],
+    uploaded: Sequence[RowFile],
 ) -> dict[str, Any]:
     """Write a checkpoint into a new folder, flushed to the disk, and return its manifest."""
     folder.mkdir()
     tensors = {"x_P": server.x_P, **plain_values.as_tensors(server.state)}
     save_tensors({n: vectors.copy(t.detach()) for n, t in tensors.items()}, folder / "server.safetensors")
     follow_umask(folder)
-    facts = {"round": server.round, "row_files": save_rows(folder), **facts}
+    facts = {"round": server.round, "row_files": len(uploaded) or save_rows(folder), **facts}
     written = sorted(folder.iterdir())
     facts["files"] = {file.name: file.stat().st_size for file in written}
+    facts["files"] |= {file.name: file.size for file in uploaded}
     facts["digests"] = {file.name: file_digest(file) for file in written}
+    facts["digests"] |= {file.name: file.digest for file in uploaded}
+    if uploaded:
+        (folder / ROWS_URL).write_text(uploaded[0].url, "utf-8")
     manifest = with_digest(facts)
     (folder / "manifest.json").write_text(json.dumps(manifest, indent=1))
     for path in [*folder.iterdir(), folder]:
@@ -184,6 +217,18 @@ def _remedy(error: Exception, server: Server) -> str:
     return f"Free some space (this one needs about {megabytes} MB and the clients' rows)"
 
 
+def withdraw(target: storage.Upload, round: int) -> None:
+    """Make sure that the URL has no complete checkpoint of a round, before its files are written."""
+    target.require_owner(0.0)
+    if "manifest.json" in target.storage.names(folder_name(round)):
+        target.storage.remove(f"{folder_name(round)}/manifest.json")
+
+
+def _files_here(manifest: dict[str, Any], has_remote_rows: bool) -> list[str]:
+    files = checkpoint_files(manifest)
+    return files[:1] if has_remote_rows else files
+
+
 def upload(last: Checkpoint, target: storage.Upload, earlier: Checkpoint | None, keep: Keep) -> None:
     """Upload the metrics so far and a checkpoint, and delete the oldest checkpoints behind the URL.
 
@@ -199,12 +244,10 @@ def upload(last: Checkpoint, target: storage.Upload, earlier: Checkpoint | None,
     """
     remote, round, name = target.storage, last.manifest["round"], f"checkpoints/{last.folder.name}"
     try:
-        target.require_owner(0.0)
-        if "manifest.json" in remote.names(name):
-            remote.remove(f"{name}/manifest.json")
+        withdraw(target, round)
         remote.put(target.path / METRICS, METRICS)
         target.pending.discard(METRICS)
-        for file in [*checkpoint_files(last.manifest), "manifest.json"]:
+        for file in [*_files_here(last.manifest, bool(last.remote_rows())), "manifest.json"]:
             target.require_owner(storage.OWNER_TTL)
             remote.put(last.folder / file, f"{name}/{file}")
     except StorageError as error:
@@ -284,13 +327,16 @@ def _move(remote: storage.Storage, downloaded: Path, new_name: str) -> None:
 # ---- finding ---------------------------------------------------------------------------------------------------------
 
 
-def folders(root: storage.Folder, downloads: Path, round: int | None = None) -> Iterator[Path]:
+def folders(
+    root: storage.Folder, downloads: Path, round: int | None = None, rows: bool = True
+) -> Iterator[Path]:
     """Yield the folders of a run's checkpoints on this machine, the newest first.
 
     Args:
         root: the run's folder.
         downloads: receives checkpoints from behind a URL, each when it is asked for.
         round: of the only checkpoint to yield; None for all.
+        rows: False to leave the clients' rows behind the URL until they are asked for.
 
     Raises:
         CheckpointError: the storage refuses.
@@ -301,15 +347,23 @@ def folders(root: storage.Folder, downloads: Path, round: int | None = None) -> 
         return
     try:
         for name in names:
-            (downloads / name).mkdir(parents=True)
-            files = []
-            with contextlib.suppress(Damaged):  # reported when the checkpoint is read
-                files = checkpoint_files(parse_checkpoint(root.read(f"{name}/manifest.json") or b""))
-            for file in [*files, "manifest.json"]:
-                root.get(f"{name}/{file}", downloads / name / file)
-            yield downloads / name
+            yield _download(root, name, downloads / name, rows)
     except StorageError as error:
         raise CheckpointError(f"The run at {root.url} cannot be read: {error}.") from None
+
+
+def _download(root: storage.Storage, name: str, folder: Path, rows: bool) -> Path:
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    files = []
+    with contextlib.suppress(Damaged, CheckpointError):  # reported when the checkpoint is read
+        files = checkpoint_files(parse_checkpoint(root.read(f"{name}/manifest.json") or b""))
+        if not rows and len(files) > 1:
+            files = _files_here(_complete_manifest(root, folder.name), has_remote_rows=True)
+            (folder / ROWS_URL).write_text(f"{root.url}/{name}", "utf-8")
+    for file in [*files, "manifest.json"]:
+        root.get(f"{name}/{file}", folder / file)
+    return folder
 
 
 def manifests(place: Path | str) -> Iterator[dict[str, Any]]:
@@ -388,14 +442,18 @@ def read(folder: Path) -> Checkpoint:
         CheckpointError: what is wrong with it, as the end of a sentence.
     """
     manifest = _complete_manifest(storage.Disk(folder.parent.parent), folder.name)
+    found = Checkpoint(folder, manifest)
+    remote = {file.name for file in found.remote_rows()}  # they are checked when they are downloaded
     for name, digest in manifest.get("digests", {}).items():
+        if name in remote:
+            continue
         try:
             verify(folder / name, [digest])
         except Damaged:
             raise CheckpointError(f"{name} was changed after it was written") from None
         except OSError as error:
             raise CheckpointError(str(error)) from None
-    return Checkpoint(folder, manifest)
+    return found
 
 
 def latest(root: Path) -> Checkpoint | None:
@@ -421,7 +479,7 @@ def _complete_manifest(root: storage.Folder, name: str) -> dict[str, Any]:
         raise CheckpointError(str(error)) from None
     if name != f"{manifest['round']:06d}":
         raise CheckpointError(f"its manifest is that of round {manifest['round']}")
-    for file in checkpoint_files(manifest):
+    for file in _files_here(manifest, ROWS_URL in sizes and isinstance(root, storage.Disk)):
         if file not in sizes:
             raise CheckpointError(f"{file} is missing")
         expected = manifest.get("files", {}).get(file, sizes[file])
@@ -450,7 +508,7 @@ def save_rows(store: RowStore, file: Path) -> int:
     return 1
 
 
-def load_rows(store: RowStore, files: Sequence[Path | bytes | memoryview], clients: int) -> np.ndarray:
+def load_rows(store: RowStore, files: Iterable[Path | bytes | memoryview], clients: int) -> np.ndarray:
     """Replace a host's rows by those of a checkpoint, and return the ids of their clients.
 
     Args:

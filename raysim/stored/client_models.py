@@ -53,7 +53,7 @@ class _Alone:
 def open_checkpoint(place: Path | str, round: int) -> Iterator[tuple[Path, checkpoint.Checkpoint]]:
     """Yield the local folder of a round's checkpoint, downloaded if need be, and the checkpoint."""
     with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
-        folder = next(checkpoint.folders(storage.folder(place), Path(downloads), round), None)
+        folder = next(checkpoint.folders(storage.folder(place), Path(downloads), round, rows=False), None)
         if folder is None:
             raise ConfigError(f"{place} has no checkpoint of round {round}, which holds the clients' models.")
         yield folder, checkpoint.read(folder)

@@ -43,7 +43,7 @@ FIGURE = "learning_curve.png"
 PROBE = ("regimes.json", "regimes.csv", "regimes.txt", "regimes.png")
 """Results of a probe of regimes, beside the runs that it tried."""
 
-_IN_CHECKPOINT = re.compile(r"manifest\.(json|unused)|server\.safetensors|rows-\d+\.safetensors")
+_IN_CHECKPOINT = re.compile(r"manifest\.(json|unused)|server\.safetensors|rows\.url|rows-\d+\.safetensors")
 _TEMPORARY = r"\.[0-9a-f]{8}\.tmp"
 _TEMPORARY_FILE = re.compile(rf"({'|'.join(map(re.escape, FILES))}){_TEMPORARY}")
 _TEMPORARY_CHECKPOINT = re.compile(rf"\d+{_TEMPORARY}")

@@ -219,7 +219,7 @@ def read_cohorts(place: Path | str, round: int | None = None) -> DataFrame | Non
 @contextlib.contextmanager
 def _checkpoint_folders(place: Path | str, round: int | None = None) -> Iterator[Iterator[Path]]:
     with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
-        yield checkpoint.folders(storage.folder(place), Path(downloads), round)
+        yield checkpoint.folders(storage.folder(place), Path(downloads), round, rows=False)
 
 
 def read_model(place: Path | str, round: int) -> Server:

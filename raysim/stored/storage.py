@@ -189,6 +189,15 @@ class Storage:
         """Store a small file, completely or not at all."""
         with_retries(lambda: self._pipe(name, content.encode() if isinstance(content, str) else content))
 
+    def stream(self, name: str, write: Callable[[Any], T]) -> T:
+        """Store what ``write`` writes into an open file, and return its result. No copy is made on the disk."""
+
+        def attempt() -> T:
+            with self._target(name) as path, self.fs.open(path, "wb") as file:
+                return write(file)
+
+        return with_retries(attempt)
+
     def _put(self, file: Path, name: str) -> None:
         with self._target(name) as path:
             self.fs.put_file(str(file), path)

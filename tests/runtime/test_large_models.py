@@ -24,6 +24,8 @@ from raysim.engine.machine import memory
 from raysim.engine.rows.row_store import RowStore
 from raysim.report.events import Ready
 from raysim.runtime.actors import transport
+from raysim.runtime.actors.between_nodes import BetweenNodes
+from raysim.runtime.actors.slices import add_sums
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.preparation import footprint
 from raysim.runtime.prepare import prepare
@@ -130,10 +132,10 @@ def test_sums_have_the_same_bits_however_they_are_grouped_and_are_only_read(bloc
         tree.add((0, block), (torch.tensor(leaf),))
     for nodes in range(1, blocks + 1):
         runs = [np.flatnonzero(np.arange(blocks) * nodes // blocks == node) for node in range(nodes)]
-        trees = [transport.add_sums([{(0, int(b)): (leaves[b],)} for b in run], blocks) for run in runs]
+        trees = [add_sums([{(0, int(b)): (leaves[b],)} for b in run], blocks) for run in runs]
         sums = [{node: (value.numpy(),) for node, (value,) in own.nodes.items()} for own in trees]
         assert sum(map(len, sums)) == sums_sent(blocks, nodes)
-        ((total,),) = transport.add_sums(reversed(sums), blocks).unshared_nodes().values()
+        ((total,),) = add_sums(reversed(sums), blocks).unshared_nodes().values()
         assert torch.equal(total, tree.total()[0])
         total.zero_()
         np.testing.assert_array_equal(leaves, before)
@@ -164,11 +166,11 @@ def test_large_parameters_travel_as_arrays_and_keep_ties_hooks_and_types(read_on
 @pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
 def test_a_stored_model_is_sent_again_only_if_a_bit_has_changed():
-    x_P = torch.zeros(500_000)
-    stored = transport.as_ray_argument(x_P)
-    assert transport.as_ray_argument(x_P.clone(), stored) is stored
-    x_P.numpy()[-1] = -0.0
-    assert transport.as_ray_argument(x_P, stored) is not stored
+    x_P, between = np.zeros(500_000, np.float32), BetweenNodes(None)
+    stored = between.send(x_P, ["head"])
+    assert between.send(x_P.copy(), ["head"]) == stored
+    x_P[-2] = -0.0
+    assert between.send(x_P, ["head"]) != stored
 
 
 # ---- files of rows ---

@@ -8,6 +8,7 @@ _PATHS = {
     "DeviceContext": "torch.utils._device:DeviceContext",
     "DisableTorchFunction": "torch._C:DisableTorchFunction",
     "DropoutNd": "torch.nn.modules.dropout:_DropoutNd",
+    "GlooOptions": "torch.distributed:ProcessGroupGloo._Options",
     "InstanceNorm": "torch.nn.modules.instancenorm:_InstanceNorm",
     "Norm": "torch.nn.modules.batchnorm:_NormBase",
     "ShortenTraceback": "torch._dynamo.exc:ShortenTraceback",

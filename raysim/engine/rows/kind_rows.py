@@ -61,10 +61,10 @@ class KindRows(RowStore):
         store, name = self._find(name)
         return store.look(ids_C, name)
 
-    def pick(self, name: str, ids: np.ndarray) -> Tensor:
+    def pick(self, name: str, ids: np.ndarray, columns: slice | None = None) -> Tensor:
         """See ``RowStore``."""
         store, name = self._find(name)
-        return store.pick(name, ids)
+        return store.pick(name, ids, columns)
 
     def holds(self, ids: np.ndarray, name: str) -> np.ndarray:
         """See ``RowStore``."""

@@ -6,6 +6,8 @@ depend on how clients are distributed.
 
 from __future__ import annotations
 
+import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -17,6 +19,10 @@ from torch.nn import functional as F
 from raysim.engine.rows.row_store import RowStore
 
 CHUNK = 2 << 20  # bytes of rows mixed at a time: smaller chunks cost calls, larger ones leave the cache
+TABLE = 32 << 20  # bytes of own and neighbours' rows that are copied side by side at a time
+HALO = 64 << 20
+"""Bytes of its neighbours' rows that a host gets in one turn of mixing, unless its own rows have more."""
+COLUMNS = 256  # ranges of columns begin at multiples of this, so that vector instructions round them alike
 
 
 @dataclass(frozen=True)
@@ -28,12 +34,15 @@ class Mixing:
         start_C: start of each client's neighbours in ``neighbour_E``, [C + 1].
         neighbour_E: ids of neighbours, including the client itself if it keeps a share.
         weight_E: their weights, float32.
+        turn: (k, n) if rows with neighbours on other hosts are mixed in n turns, and this is the k-th. A turn covers a
+            range of columns, so that a host needs only these of its neighbours' rows.
     """
 
     ids_C: np.ndarray
     start_C: np.ndarray
     neighbour_E: np.ndarray
     weight_E: np.ndarray
+    turn: tuple[int, int] = (0, 1)
 
     @classmethod
     def of(cls, matrix_NN: csr_array, ids_N: np.ndarray) -> Mixing:
@@ -58,42 +67,83 @@ class Mixing:
         return np.bincount(np.searchsorted(self.ids_C, sent), minlength=len(self.ids_C))
 
 
-def mix(store: RowStore, name: str, mixing: Mixing, halo_ids: np.ndarray, halo_HP: Tensor | None) -> None:
-    """Replace rows ``name`` of the mixing's clients by their weighted sums.
+def count_turns(own: int, halo: int, row_bytes: float) -> int:
+    """Return the turns in which a host with so many rows of its own gets so many of others."""
+    return max(1, math.ceil(halo * row_bytes / max(HALO, own * row_bytes)))
+
+
+def columns_of(turn: tuple[int, int], store: RowStore, name: str) -> slice:
+    """Return the columns of the rows ``name`` that a turn covers, with the padding in the last."""
+    number, turns = turn
+    width = store.tensors[name].shape[1]
+    begin, end = (k * width // turns // COLUMNS * COLUMNS for k in (number, number + 1))
+    return slice(begin, width if number + 1 == turns else end)
+
+
+def mix(
+    store: RowStore,
+    name: str,
+    mixing: Mixing,
+    halo_ids: Sequence[np.ndarray] = (),
+    halo: Sequence[Tensor] = (),
+) -> None:
+    """Replace rows ``name`` of the mixing's clients by their weighted sums. They change only in the last turn.
 
     Args:
         store: the rows of this host.
         name: name of the rows.
         mixing: rows of the matrix for clients of this host.
-        halo_ids: neighbours on other hosts.
-        halo_HP: their rows, [H, P].
+        halo_ids: clients on other hosts, by host. They include all neighbours there.
+        halo: the turn's columns of their rows, [H, K] by host.
     """
+    turn = mixing.turn
     slots = store.require_slots(mixing.ids_C, name)
     old, new = store.tensors[name], store.spare(name)
     order = np.argsort(slots)
     mixing, slots = mixing.part(order), slots[order]
-    far = np.isin(mixing.neighbour_E, halo_ids)
+    far = np.isin(mixing.neighbour_E, np.concatenate([np.empty(0, np.int64), *halo_ids]))
     outer = np.zeros(len(slots), bool)
     np.logical_or.at(outer, np.repeat(np.arange(len(slots)), np.diff(mixing.start_C)), far)
     inner, edge = np.flatnonzero(~outer), np.flatnonzero(outer)
+    if len(edge):
+        columns = columns_of(turn, store, name)
+        _mix_with_halo(new[:, columns], slots[edge], store, name, columns, mixing.part(edge), halo_ids, halo)
+    if turn[0] + 1 < turn[1]:
+        return
     part = mixing.part(inner)
     _mix_rows(new, slots[inner], old, store.require_slots(part.neighbour_E, name), part)
-    if len(edge):
-        part = mixing.part(edge)
-        near = np.setdiff1d(part.neighbour_E, halo_ids)
-        assert halo_HP is not None
-        table = old.new_zeros(len(near) + len(halo_ids), old.shape[1])
-        table[: len(near)] = old[torch.from_numpy(store.require_slots(near, name))]
-        table[len(near) :, : halo_HP.shape[1]] = halo_HP
-        ids = np.concatenate([near, halo_ids])
-        by_id = np.argsort(ids)
-        row_E = by_id[np.searchsorted(ids[by_id], part.neighbour_E)]
-        _mix_rows(new, slots[edge], table, row_E, part)
     kept = np.setdiff1d(np.fromiter(store.slot.values(), np.int64, len(store.slot)), slots)
     if len(kept):
         index = torch.from_numpy(kept).to(old.device)
         new[index] = old[index]
     store.swap(name, new)
+
+
+def _mix_with_halo(
+    new_RK: Tensor,
+    slots: np.ndarray,
+    store: RowStore,
+    name: str,
+    columns: slice,
+    mixing: Mixing,
+    halo_ids: Sequence[np.ndarray],
+    halo: Sequence[Tensor],
+) -> None:
+    """Mix some columns of clients with neighbours on other hosts, through a table of a few columns at a time."""
+    near = np.setdiff1d(mixing.neighbour_E, np.concatenate(halo_ids))
+    used = [np.flatnonzero(np.isin(ids, mixing.neighbour_E)) for ids in halo_ids]
+    ids = np.concatenate([near, *(ids[some] for ids, some in zip(halo_ids, used, strict=True))])
+    by_id = np.argsort(ids)
+    row_E = by_id[np.searchsorted(ids[by_id], mixing.neighbour_E)]
+    sources = [store.tensors[name][:, columns], *halo]
+    rows = [torch.from_numpy(some) for some in (store.require_slots(near, name), *used)]
+    step = max(1, TABLE // (4 * len(ids) * COLUMNS)) * COLUMNS
+    for begin in range(0, new_RK.shape[1], step):
+        piece = slice(begin, begin + step)
+        table = new_RK.new_zeros(len(ids), new_RK[:, piece].shape[1])
+        for own, source, some in zip(table.split(list(map(len, rows))), sources, rows, strict=True):
+            own[:, : source[:, piece].shape[1]] = source[:, piece].index_select(0, some.to(source.device))
+        _mix_rows(new_RK[:, piece], slots, table, row_E, mixing)
 
 
 def _mix_rows(new_RP: Tensor, slots: np.ndarray, table_RP: Tensor, row_E: np.ndarray, mixing: Mixing) -> None:

@@ -49,6 +49,7 @@ class RowStore:
         """Delete all rows."""
         self.expected = np.empty(0, np.int64)  # clients of the current exchange
         self.slot: dict[int, int] = {}
+        self._free: list[int] = []  # slots that clients have left, in increasing order
         self.tensors: dict[str, Tensor] = {}
         self.widths: dict[str, int] = {}
         self._held: dict[str, np.ndarray] = {}  # slots that hold a row
@@ -73,6 +74,7 @@ class RowStore:
     def _create_missing(self, ids_C: np.ndarray, name: str, fill: Tensor) -> np.ndarray:
         """Give each client a row ``name`` unless it has one, and return their slots."""
         self.admit(self.expected)  # all clients of a round at once, so that blocks become views
+        self.expected = self.expected[:0]
         self.admit(ids_C)
         if name not in self.tensors:
             self._new(name, fill)
@@ -152,15 +154,19 @@ class RowStore:
     def _in_use(self, slots: np.ndarray, name: str) -> np.ndarray:
         return (slots >= 0) & self._held[name][slots] if name in self.tensors else slots < -1
 
-    def pick(self, name: str, ids: np.ndarray) -> Tensor:
-        """A copy of rows ``name`` of clients that all have one, [len(ids), width]."""
+    def pick(self, name: str, ids: np.ndarray, columns: slice | None = None) -> Tensor:
+        """A copy of rows ``name`` of clients that all have one, [len(ids), width]; or of some of their columns."""
         index = torch.from_numpy(self.require_slots(ids, name)).to(self.home)
+        if columns is not None:
+            return self.tensors[name][:, columns].index_select(0, index)
         return self.tensors[name].index_select(0, index)[:, : self.widths[name]]
 
     def spare(self, name: str) -> Tensor:
         """Memory of the size of rows ``name``, reused because allocating it costs more than the computation."""
-        old, spare = self.tensors[name], self._spares.pop(name, None)
-        return torch.zeros_like(old) if spare is None or spare.shape != old.shape else spare
+        if name not in self._spares or self._spares[name].shape != self.tensors[name].shape:
+            self._spares.pop(name, None)  # before the new one is allocated
+            self._spares[name] = torch.zeros_like(self.tensors[name])
+        return self._spares[name]
 
     def has_spare(self, name: str) -> bool:
         """Return whether ``spare`` can return memory without allocating it."""
@@ -187,6 +193,7 @@ class RowStore:
         slots = [s for s in (self.slot.pop(int(i), None) for i in ids) if s is not None]
         for held in self._held.values():
             held[slots] = False
+        self._free = sorted([*self._free, *slots])
         return rows
 
     def peek(self, ids: Sequence[int] | np.ndarray, owners: Sequence[str] | None = None) -> Kept:
@@ -282,25 +289,23 @@ class RowStore:
 
     def _capacity(self) -> int:
         """Number of slots, used or free, which is the number of rows in every tensor."""
-        return max([1 + max(self.slot.values(), default=-1), *(len(t) for t in self.tensors.values())])
+        return max([len(self.slot) + len(self._free), *(len(t) for t in self.tensors.values())])
 
     def admit(self, ids_C: np.ndarray) -> None:
         """Give slots to new clients."""
         new = [i for i in ids_C.tolist() if i not in self.slot]
         if not new:
             return
-        used = set(self.slot.values())
-        size = self._capacity()
-        free = [s for s in range(size) if s not in used] if len(used) < size else []
-        fresh = range(size, size + len(new))
-        slots = [*free, *fresh][: len(new)]
-        grown = max(size, 1 + max(slots))
+        size = len(self.slot) + len(self._free)
+        slots = [*self._free[: len(new)], *range(size, size + len(new))][: len(new)]
+        grown = 1 + slots[-1]
         for name, old in self.tensors.items():
             if grown > len(old):
                 more = grown - len(old)
                 self.tensors[name] = self._with_more_rows(old, grown)
                 self._held[name] = np.concatenate([self._held[name], np.zeros(more, bool)])
         self.slot.update(zip(new, slots, strict=True))  # once there is memory for them
+        del self._free[: len(new)]
 
     def _with_more_rows(self, old: Tensor, rows: int) -> Tensor:
         """Return so many rows, the new ones zero. A CPU has room behind them, which takes no memory until used."""

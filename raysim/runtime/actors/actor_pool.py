@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import time
 import warnings
-from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -21,7 +21,7 @@ from ray.exceptions import (
     RayTaskError,
 )
 
-from raysim.channel.exchange import HEAVY, Exchange, Partial
+from raysim.channel.exchange import HEAVY, ROWS_LIMIT, Exchange, Partial
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.core.warning_categories import (
@@ -34,14 +34,25 @@ from raysim.engine.examples.file_array import FileArray
 from raysim.engine.host import Setup
 from raysim.engine.machine.kernels import unlike
 from raysim.engine.round_plan import RoundPlan
-from raysim.runtime.actors import transport
+from raysim.runtime.actors import slices, transport
+from raysim.runtime.actors.between_nodes import THROUGH_HEAD, BetweenNodes, Posted
 from raysim.runtime.actors.client_actor import ClientActor
 from raysim.runtime.actors.local_fleet import HostLost, NoHosts
+from raysim.runtime.actors.node_link import LinkError
 from raysim.runtime.actors.transport import Line
 from raysim.runtime.cluster import placement_groups, reserving
 from raysim.runtime.snapshot import ending, snapshot
 
-LOST = (RayActorError, ObjectLostError, OutOfMemoryError)
+LOST = (RayActorError, ObjectLostError, OutOfMemoryError, LinkError)
+STORED = 1 << 17
+"""Bytes of a slice of rows at least. Ray would pass a result below 100 kB through the coordinator."""
+MANY = 4
+"""A node with more actors at work adds even small sums: the coordinator would take longer for them than one call."""
+
+Pair = tuple[int, int]
+"""An actor that has rows, and one that needs them."""
+Calls = Mapping[int, tuple[bytes, list[Any]]]
+"""For each actor, its pickled request and the arguments beside it."""
 
 
 class ActorPool:
@@ -53,6 +64,8 @@ class ActorPool:
         tell: called with progress messages.
         reserved: resources reserved for the actors; None to reserve them now.
     """
+
+    model_bytes = 0
 
     def __init__(
         self,
@@ -117,9 +130,15 @@ class ActorPool:
                 transport.wrap_for_ray(replace(setup, dataset=light), parameters, read_only=True)
             )
         )
-        self.heavy = sum(p.nbytes for p in parameters if p.requires_grad) > HEAVY
-        self.evaluated: Any = None
-        """The model that was evaluated last, as it was sent: the next round usually begins with it."""
+        self.model_bytes = sum(p.nbytes for p in parameters if p.requires_grad)
+        self.heavy = self.model_bytes > HEAVY
+        self.between.forget()
+        self.between.model_bytes = self.model_bytes
+
+    @functools.cached_property
+    def between(self) -> BetweenNodes:
+        """Sends large arrays to other nodes, and adds their sums."""
+        return BetweenNodes(self.get)
 
     def _arguments(self) -> tuple[Any, ...]:
         return self._light, self.placement.threads, self.placement.gpus_per_actor, *self._arrays
@@ -200,11 +219,16 @@ class ActorPool:
             warnings.warn(text, ReproducibilityWarning, stacklevel=2)
         for i, (place, _) in zip(indices, places, strict=True):
             self.nodes[i], self.near[i] = place, place == here
+        self._reconnect()
         near = [i for i in indices if self.near[i]]
         addresses = self.get([self.actors[i].listen.remote() for i in near])
         for i, address in zip(near, addresses, strict=True):
             with contextlib.suppress(OSError, EOFError):  # on this node, but in another container
                 self.lines[i] = Line(address)
+
+    def _reconnect(self) -> None:
+        far = self._far_nodes(self.present)
+        self.between.reset({node: [self.actors[i] for i in actors] for node, actors in far.items()})
 
     def _hear(self, calls: list[Any]) -> None:
         """Pass on the warnings of actors that were set up; if one of them cannot stack the network, none does."""
@@ -236,6 +260,10 @@ class ActorPool:
                     ) from None
                 time.sleep(1)
         kind, names = type(error).__name__, ", ".join(map(str, sorted(replaced)))
+        self._reconnect()
+        if not names and isinstance(error, LinkError):
+            self.between.may_connect = False
+            return f"The direct connections between the nodes broke ({error}). {THROUGH_HEAD}"
         if not names:
             return f"Client actors were unreachable for a moment ({kind})."
         several = len(replaced) > 1
@@ -272,7 +300,8 @@ class ActorPool:
                 with contextlib.suppress(RayError):  # the cluster is gone
                     for actor in self.actors:
                         actor.forget.remote()
-            self._light = self.evaluated = None
+            self._light = None
+            self.between.forget()
             _idle.append(self)
         else:
             self.end()
@@ -282,6 +311,7 @@ class ActorPool:
         with contextlib.suppress(RayError):  # the cluster is gone
             for actor in getattr(self, "actors", []):
                 ray.kill(actor)
+        self.between.reset({})
         self.reserved.release()
 
     # ---- calls ---
@@ -293,42 +323,111 @@ class ActorPool:
         places = [first.setdefault(node, i) for i, node in enumerate(self.nodes)]
         return sorted(self.present, key=places.__getitem__)
 
+    def _far_nodes(self, actors: Iterable[int]) -> dict[str, list[int]]:
+        """Return those of these actors that are on other nodes than the coordinator, by node."""
+        nodes: dict[str, list[int]] = {}
+        for i in actors:
+            if not self.near[i]:
+                nodes.setdefault(self.nodes[i], []).append(i)
+        return nodes
+
+    def store(self, array: np.ndarray, actors: Sequence[int]) -> dict[int, Any]:
+        """Bring a large array to the nodes of some actors, unless it is there, and return how each reads it."""
+        return dict(zip(actors, self.between.send(array, [self.nodes[i] for i in actors]), strict=True))
+
+    def post(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Posted]:
+        """Send the results of those calls of a host's method that can go directly to the actor that needs them."""
+        nodes = {pair: (self.nodes[pair[0]], self.nodes[pair[1]]) for pair in calls}
+        direct = [pair for pair in calls if self.between.can_post(*nodes[pair])]
+        posted = self.between.post(method, {nodes[pair]: calls[pair] for pair in direct})
+        return dict(zip(direct, posted, strict=True))
+
     def exchange(
-        self, exchange: Exchange, parts: list[tuple[int, RoundPlan]]
+        self,
+        exchange: Exchange,
+        parts: list[tuple[int, RoundPlan]],
+        before: Callable[[Mapping[int, Sequence[Any]]], None] = lambda _: None,
     ) -> list[tuple[Partial, list[WarningRecord]]]:
-        """Run an exchange on several actors at once. On another node, the first of them adds their heavy sums.
+        """Run an exchange on several actors at once.
 
         Args:
             exchange: the exchange; its plan is ignored.
             parts: actors, and the part of the cohort that each trains.
+            before: called while the shared values are on their way, with the objects that each actor waits for.
 
         Returns:
-            The result of each part, with the warnings raised by it. The first has the sums of all.
+            The result of each part, with the warnings raised by it. The first has the sums or combined rows of all.
 
         Raises:
             One of ``LOST``: actors have died.
         """
         memories = {i: line.memory if (line := self.lines[i]) else None for i, _ in parts}
-        shared, self.evaluated = transport.pack_shared(exchange.values, memories, self.evaluated), None
-        heavy, blocks = self.heavy and exchange.reduce in ("mean", "sum"), exchange.plan.blocks
-        far = Counter(self.nodes[i] for i, _ in parts if heavy and not self.near[i])
-        calls, sums = [], {}
-        for i, part in parts:
-            values, beside = shared[i]
-            call = transport.pickle_value(exchange.with_values(values, plan=part))
-            if far[self.nodes[i]] > 1:
-                rest, apart = self.actors[i].exchange_apart.options(num_returns=2).remote(call, *beside)
-                sums.setdefault(self.nodes[i], (self.actors[i], []))[1].append(apart)
-                calls.append(rest)
-            else:
-                calls.append(self._call(i, call, beside))
-        of_nodes = [first.add.remote(blocks, *apart) for first, apart in sums.values()]
-        answers = self._answers(calls)
-        found = [(partial, memories[i]) for (i, _), (partial, _) in zip(parts, answers, strict=True)]
-        found += [(Partial(nodes), None) for nodes in (self.get(of_nodes) if of_nodes else ())]
-        return list(
-            zip(transport.unpack_answers(found, blocks), (records for _, records in answers), strict=False)
+        unpacked = transport.Requests(exchange, dict(parts), memories)
+        self.between.expire(unpacked.large_arrays)
+        requests = unpacked.pack(self.store)
+        before({i: beside for i, (_, beside) in requests.items()})
+        answers, reduced = (self._combine_rows if exchange.combine else self._add_sums)(exchange, requests)
+        found = [(partial, memories[i]) for i, (partial, _) in zip(requests, answers, strict=True)]
+        partials = transport.unpack_answers(
+            [*found, *((each, None) for each in reduced)], exchange.plan.blocks
         )
+        if exchange.combine:
+            partials[0].rows = partials[-1].rows
+        return list(zip(partials, (records for _, records in answers), strict=False))
+
+    def _add_sums(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
+        """Call the actors. Return their answers, and the sums that were added before they reached the head.
+
+        The actors of a node add theirs. If the sums are large, the nodes then add them by slices.
+        """
+        has_sums = exchange.reduce in ("mean", "sum") and not exchange.hold
+        far = self._far_nodes(requests) if has_sums else {}
+        holds = len(far) > 1 and self.heavy and self.between.is_connected()
+        blocks, calls, lone, added = exchange.plan.blocks, {}, {}, {}
+        for node, actors in far.items():
+            relay = self.between.relay(node)
+            if holds and len(actors) == 1 and self.actors[actors[0]] is relay:
+                call, beside = requests[actors[0]]
+                calls[actors[0]] = relay.exchange_and_hold.remote(call, *beside)
+                lone[node] = actors[0]
+            elif holds or len(actors) > (1 if self.heavy else MANY):
+                apart = [self._call_with_results(i, "exchange_apart", 2, requests[i]) for i in actors]
+                calls |= {i: answer for i, (answer, _) in zip(actors, apart, strict=True)}
+                added[node] = relay.add_on_node.remote(blocks, holds, *(sums for _, sums in apart))
+        called = [calls.get(i) or self._call(i, *requests[i]) for i in requests]
+        answers = dict(zip(requests, self._answers(called), strict=True))
+        sums = dict(zip(added, self.get(list(added.values())), strict=True)) if added else {}
+        for node, i in lone.items():
+            answers[i], sums[node] = answers[i]
+        held = {node: each for node, each in sums.items() if slices.wide_bytes(each)}
+        reduced = [each for node, each in sums.items() if node not in held]
+        if len(held) > 1:
+            reduced.append(self.between.add(held, blocks))
+        else:
+            reduced += [self.get(self.between.relay(node).take_held.remote()) for node in held]
+        return list(answers.values()), list(map(Partial, reduced))
+
+    def _combine_rows(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
+        """Call the actors, and let some of them combine a slice of all rows each. Return answers and result."""
+        actors = list(requests)
+        size = len(exchange.plan.ids_C) * self.model_bytes
+        nodes = len({self.nodes[i] for i in actors})
+        count = max(1, min(nodes, size // len(actors) // STORED), -(-2 * size // ROWS_LIMIT))
+        sent = [
+            self._call_with_results(i, "exchange_in_slices", 1 + count, requests[i], count) for i in actors
+        ]
+        calls, *by_slice = zip(*sent, strict=True)
+        combined = [
+            self.actors[actors[number * len(actors) // count]].combine_rows.remote(exchange.combine, *rows)
+            for number, rows in enumerate(by_slice)
+        ]
+        return self.get(list(calls)), [Partial(rows=[(np.concatenate(self.get(combined))[None],)])]
+
+    def _call_with_results(
+        self, i: int, method: str, results: int, request: tuple[bytes, list[Any]], *more: Any
+    ) -> Sequence[Any]:
+        call, beside = request
+        return getattr(self.actors[i], method).options(num_returns=results).remote(call, *more, *beside)
 
     def _call(self, i: int, call: bytes, beside: list[Any]) -> Any:
         """Call ``exchange`` of an actor, over its line unless arrays must travel through the object store."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 import functools
 import operator
 import os
+import pickle
 import threading
 import warnings
 from collections.abc import Callable
+from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,10 +18,11 @@ import numpy as np
 import ray
 import ray.cloudpickle
 import torch
+from torch import Tensor
 
 from raysim.channel.answer import answer
 from raysim.channel.at_server.server_side import work_on
-from raysim.channel.exchange import Node, Partial
+from raysim.channel.exchange import HEAVY, Partial
 from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
 from raysim.core.warning_categories import WarningRecord, records_of
@@ -30,12 +33,17 @@ from raysim.engine.machine.allocator import give_back, resident, reuse_memory
 from raysim.engine.machine.kernels import kernels
 from raysim.engine.machine.threads import put_back, use
 from raysim.engine.machine.torch_defaults import torch_defaults
-from raysim.runtime.actors import transport
+from raysim.network.tensors import as_tensor
+from raysim.runtime.actors import slices, transport
+from raysim.runtime.actors.between_nodes import Posted, Received
+from raysim.runtime.actors.node_link import NodeLink
+from raysim.runtime.actors.slices import Sums
 from raysim.runtime.audit.on_host import Audit, find_fault
 from raysim.runtime.cluster import local_ray
 from raysim.runtime.listeners.events import hear_warnings
 from raysim.runtime.snapshot import snapshot
-from raysim.stored import checkpoint
+from raysim.stored import checkpoint, remote_rows
+from raysim.stored.remote_rows import RowFile
 
 PAGE = 4096  # bytes
 
@@ -84,6 +92,10 @@ class ClientActor:
         self.warned: list[WarningRecord] = []
         self.line: transport.LineListener | None = None
         self.threads: tuple[int, int] | None = None
+        self.link: Any = None
+        self.received: dict[Received, tuple[np.ndarray, Future[Tensor]]] = {}
+        self.posted: dict[Posted, Future[Any]] = {}
+        self.held: Sums = {}
         reuse_memory()
         local_ray.shield_only_this_process()
         if setup is not None:
@@ -132,6 +144,7 @@ class ClientActor:
     def forget(self) -> None:
         """Free the memory of the experiment, to wait for another."""
         self.host = None
+        self.received, self.held = {}, {}
         vectors.reuse(False)
         gpu_memory.empty_cache()
         give_back()
@@ -153,9 +166,7 @@ class ClientActor:
         self.line = transport.LineListener(self.exchange)
         return self.line.address
 
-    @with_warnings
-    @one_at_a_time
-    def exchange(self, call: bytes, *beside: np.ndarray) -> Partial:
+    def exchange(self, call: bytes, *beside: Any) -> tuple[Partial, list[WarningRecord]]:
         """Answer an exchange.
 
         Args:
@@ -163,33 +174,140 @@ class ClientActor:
                 with references in place of tensors.
             beside: shared values sent through the object store.
         """
+        return self._answer(call, beside, True)
+
+    @with_warnings
+    @one_at_a_time
+    def _answer(self, call: bytes, beside: tuple[Any, ...], shares_memory: bool) -> Partial:
         exchange = ray.cloudpickle.loads(call)
         memory = self.line.memory if self.line else None
+        beside = tuple(map(self._resolve, beside))
         values = [transport.unpack_shared(value, memory, beside) for value in exchange.values]
         host = self.host.of_kind(exchange.kind)
-        return transport.pack_answer(answer(host, exchange.with_values(values)), memory)
+        return transport.pack_answer(
+            answer(host, exchange.with_values(values)), memory if shares_memory else None
+        )
 
-    def exchange_apart(self, call: bytes, *beside: np.ndarray) -> tuple[Any, Any]:
-        """As ``exchange``, with the sums as a second result, which stays on this node for ``add``."""
-        partial, records = self.exchange(call, *beside)
+    # ---- sums and rows that go to other actors ---
+
+    def exchange_apart(self, call: bytes, *beside: Any) -> tuple[Any, Sums]:
+        """As ``exchange``, but return the sums as a second object, which another actor of this node reads."""
+        partial, records = self._answer(call, beside, False)
         return (replace(partial, nodes={}), records), partial.nodes
 
-    def add(self, blocks: int, *sums: dict[Node, tuple[np.ndarray, ...]]) -> dict[Node, tuple[Any, ...]]:
-        """Add the sums of this node's actors, for a cohort of so many blocks, before they cross the network."""
-        nodes = transport.add_sums(sums, blocks).nodes
-        return {node: tuple(t.numpy() for t in values) for node, values in nodes.items()}
+    def exchange_and_hold(self, call: bytes, *beside: Any) -> tuple[Any, Sums]:
+        """As ``exchange_apart``, but hold large sums for ``add_held``, and return their outlines."""
+        answered, sums = self.exchange_apart(call, *beside)
+        return answered, self._hold(sums)
+
+    def add_on_node(self, blocks: int, holds: bool, *sums: Sums) -> Sums:
+        """Add the sums of this node's actors as far as the tree allows. With ``holds``, see ``exchange_and_hold``."""
+        tree = slices.add_sums(sums, blocks)
+        added = {node: tuple(part.numpy() for part in parts) for node, parts in tree.nodes.items()}
+        return self._hold(added) if holds else added
+
+    def _hold(self, sums: Sums) -> Sums:
+        outlines = slices.outline_of(sums)
+        if slices.wide_bytes(outlines) <= HEAVY:
+            return sums
+        self.held = sums
+        return outlines
+
+    def take_held(self) -> Sums:
+        """Return the held sums."""
+        sums, self.held = self.held, {}
+        return sums
+
+    def exchange_in_slices(self, call: bytes, count: int, *beside: Any) -> tuple[Any, ...]:
+        """As ``exchange``, but return each of ``count`` slices of the clients' rows as a further object."""
+        partial, records = self._answer(call, beside, False)
+        cut = [[slices.cut(rows_CP, number, count) for (rows_CP,) in partial.rows] for number in range(count)]
+        return (replace(partial, rows=[]), records), *cut
+
+    @one_at_a_time
+    def combine_rows(self, combine: Callable[[Tensor], Tensor], *received: list[np.ndarray]) -> np.ndarray:
+        """Return ``combine`` of one slice of all clients' rows, of which each actor has sent its blocks."""
+        return combine(
+            torch.from_numpy(np.concatenate([block for each in received for block in each]))
+        ).numpy()
+
+    # ---- as its node's end of the direct connections ---
+
+    def open_link(self, rank: int, size: int, model_bytes: int) -> None:
+        """Begin to connect; see ``NodeLink``."""
+        if self.link:
+            self.link.close()
+        self.posted = {}
+        self.link = NodeLink(rank, size, ray.util.get_node_ip_address(), model_bytes)
+
+    def meet(self, entries: dict[str, bytes]) -> tuple[dict[str, bytes], bool]:
+        """See ``NodeLink``."""
+        return self.link.meet(entries)
+
+    def receive(
+        self, name: Received, shape: tuple[int, ...], dtype: str, ranks: list[int], kept: list[Received]
+    ) -> None:
+        """Begin to receive an array together with the nodes of these ranks. Forget earlier ones, except ``kept``."""
+        self.received = {each: self.received[each] for each in kept}
+        array = np.empty(shape, dtype)
+        self.received[name] = array, self.link.spread(torch.from_numpy(array).view(-1), ranks)
+
+    def publish(self, name: Received) -> np.ndarray:
+        """Return a received array, so that all actors of this node read it from the object store."""
+        array = self._resolve(name)
+        del self.received[name]
+        return array
+
+    def post(self, ticket: int, method: str, calls: dict[int, tuple[Any, ...]], sources: list[int]) -> None:
+        """Begin to send the results of a host's method to the ranks of ``calls``, and to receive from ``sources``."""
+        try:
+            transfer = self.link.post(
+                {rank: self.call(method, *each) for rank, each in calls.items()}, sources
+            )
+        except Exception as error:  # nobody reads this call's result, and other nodes wait for these rows
+            self.link.close()
+            transfer = Future()
+            transfer.set_exception(error)
+        self.posted |= {Posted(ticket, source): transfer for source in sources}
+
+    def _resolve(self, argument: Any) -> Any:
+        if isinstance(argument, Posted):
+            return self.posted.pop(argument).result().pop(argument.source)
+        if not isinstance(argument, Received):
+            return argument
+        array, transfer = self.received[argument]
+        transfer.result()
+        return array
+
+    def add_held(self, outlines: bytes, blocks: int) -> None:
+        """Begin to add the held sums with those of other nodes, whose pickled outlines are given by rank."""
+        own = {node: tuple(map(as_tensor, parts)) for node, parts in self.take_held().items()}
+        self.link.add(own, pickle.loads(outlines), blocks)
+
+    # ---- other calls ---
+
+    def prefetch(self, references: list[Any], *after: Any) -> None:
+        """Bring objects to this node in the background, as soon as the arrays ``after`` are here."""
+        for each in after:
+            self._resolve(each)
+        wait = functools.partial(ray.wait, references, num_returns=len(references))
+        threading.Thread(target=wait, name="raysim-prefetch", daemon=True).start()
 
     @one_at_a_time
     def call(self, method: str, *arguments: Any) -> Any:
         """Call a method of the host, such as "mix" or "rows.give". Its warnings wait for the next call that tells."""
-        return operator.attrgetter(method)(self.host)(*arguments)
+        return operator.attrgetter(method)(self.host)(*map(self._resolve, arguments))
 
     call_and_tell = with_warnings(call)
 
+    def call_for_each(self, method: str, arguments: list[tuple[Any, ...]]) -> list[Any]:
+        """Return the results of several calls of a host's method."""
+        return [self.call(method, *each) for each in arguments]
+
     @one_at_a_time
-    def find_fault(self, audit: Audit, x: np.ndarray) -> str:
+    def find_fault(self, audit: Audit, x: np.ndarray | Received) -> str:
         """Run an audit on this host."""
-        return find_fault(self.host, audit, x)
+        return find_fault(self.host, audit, self._resolve(x))
 
     @with_warnings
     @one_at_a_time
@@ -212,6 +330,22 @@ class ClientActor:
         """Replace this host's rows by those in files, or in the bytes of files. Return the ids of their clients."""
         contained = [*files, *(c.data for c in contents)]
         return checkpoint.load_rows(self.host.rows, contained, self.host.examples.shards.number)
+
+    def find_storage_obstacle(self, url: str, token: str) -> str:
+        """See ``remote_rows.find_obstacle``."""
+        return remote_rows.find_obstacle(url, token)
+
+    @one_at_a_time
+    def upload_rows(self, url: str, name: str) -> RowFile:
+        """Write this host's rows into a checkpoint behind a URL."""
+        return remote_rows.upload(self.host.rows, url, name)
+
+    @one_at_a_time
+    def download_rows(self, files: list[RowFile]) -> np.ndarray:
+        """As ``load_rows``, from behind a URL."""
+        return checkpoint.load_rows(
+            self.host.rows, remote_rows.downloaded(files), self.host.examples.shards.number
+        )
 
 
 def touch(array: np.ndarray) -> None:

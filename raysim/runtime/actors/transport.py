@@ -5,7 +5,7 @@ small models: a Unix socket for calls (some 50 µs each, where Ray takes millise
 map for arrays, which are copied once instead of being serialised. Ray still starts the actors and notices when they
 die.
 
-Large arrays go through Ray's object store, which brings each to a node once, however many actors read it there.
+Large arrays go through Ray's object store (``between_nodes.py``), which brings each to a node once.
 """
 
 from __future__ import annotations
@@ -33,21 +33,22 @@ import ray.cloudpickle
 import torch
 from torch import Tensor
 
-from raysim.channel.exchange import Node, Partial, Tree
+from raysim.channel.exchange import Exchange, Partial
 from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
 from raysim.data import Loaders, TorchDataset
 from raysim.engine.machine.alignment import align_tensor
+from raysim.engine.round_plan import RoundPlan
 from raysim.engine.table import LazyTable, Table
 from raysim.network import gradient_hooks, parametrized
 from raysim.network.tensors import as_tensor
 from raysim.runtime.actors import loader_workers
+from raysim.runtime.actors.slices import add_sums
 from raysim.runtime.cluster import placement_groups
 from raysim.user_code import import_paths
 
 SIDE = 4 << 20  # bytes of shared memory each way; for larger messages Ray's object store is as fast
 ALIGN = 64  # bytes, as in engine/machine/alignment.py
-PIECE = 1 << 18  # bytes that are compared at once
 KEY = 32  # bytes of the socket's authentication key
 NUMBER = 8  # bytes of a call's number, which also prefixes its answer
 
@@ -66,16 +67,16 @@ class ArrayRef:
 
 @dataclass(frozen=True)
 class StoreRef:
-    """Placeholder for an array that is sent separately, through Ray's object store."""
+    """Placeholder for an array that is sent separately, as a further argument of the call."""
 
     number: int
 
 
 @dataclass(frozen=True)
 class TableRef:
-    """A ``Table`` whose rows are sent as any other tensor."""
+    """A ``Table`` whose rows are sent as any other tensor: together, or in a list one by one."""
 
-    rows: ArrayRef | StoreRef
+    rows: ArrayRef | StoreRef | list[StoreRef]
     group_N: np.ndarray
 
 
@@ -120,73 +121,127 @@ class SharedMemory:
         return self._bytes[ref.offset : end].view(dtype).reshape(ref.shape)
 
 
-def as_ray_argument(x: Tensor, stored: Any = None) -> Any:
-    """Prepare a tensor as an argument for Ray: small ones become arrays, others go into the object store.
-
-    Readers map numpy arrays in the store without copying; a torch tensor would be copied for each of them.
-
-    Args:
-        x: the tensor.
-        stored: an earlier result, which is used again if it is bit-identical: the nodes have it already.
-    """
-    array = _array(x)
-    if array.nbytes <= placement_groups.inline_bytes():
-        return array
-    return stored if isinstance(stored, ray.ObjectRef) and _same(ray.get(stored), array) else ray.put(array)
+def is_inline(array: np.ndarray) -> bool:
+    """Return whether an array is small enough to travel with a call, and not through the object store."""
+    return array.nbytes <= placement_groups.inline_bytes()
 
 
-def _same(one: Any, other: np.ndarray) -> bool:
-    if (one.shape, one.dtype) != (other.shape, other.dtype):
-        return False
-    a, b = (array.reshape(-1).view(np.uint8) for array in (one, other))
-    return all(np.array_equal(a[i : i + PIECE], b[i : i + PIECE]) for i in range(0, len(a), PIECE))
+Store = Callable[[np.ndarray, list[int]], dict[int, Any]]
+"""Brings a large array to some actors, and returns the argument by which each reads it."""
 
 
-def pack_shared(
-    shared: tuple[Any, ...], memories: dict[int, SharedMemory | None], stored: Any = None
-) -> dict[int, tuple[tuple[Any, ...], list[Any]]]:
-    """Return the shared values of an exchange for each actor, and the arguments that are sent separately.
+class Requests:
+    """An exchange as calls to several actors. What all of them get is pickled once.
 
     Tensors and the rows of tables become references to shared memory, if an actor has enough of it free. For all others
-    they are sent through Ray, once.
+    they are sent through Ray. Of a table with a row for each task, an actor gets only the rows that its clients need.
 
     Args:
-        shared: the values.
+        exchange: the exchange; its plan is ignored.
+        parts: the part of the cohort that each actor trains.
         memories: shared memory by actor.
-        stored: see ``as_ray_argument``.
     """
-    packed: dict[int, tuple[list[Any], list[Any]]] = {i: ([], []) for i in memories}
-    for memory in memories.values():
-        if memory:
+
+    def __init__(
+        self, exchange: Exchange, parts: dict[int, RoundPlan], memories: dict[int, SharedMemory | None]
+    ) -> None:
+        values = exchange.values
+        self._memories = memories
+        self._parts = dict(parts)
+        self._tables = {k: value for k, value in enumerate(values) if _is_table_of_floats(value)}
+        self._arrays: dict[int, Any] = {k: as_array(v) for k, v in enumerate(values) if isinstance(v, Tensor)}
+        self._versions: dict[int, list[int]] = {}
+        """The rows of tables by task that each actor needs; empty if all get whole tables."""
+        by_task = [table for table in values if isinstance(table, Table) and not len(table.group_N)]
+        if by_task and all(map(_is_table_of_floats, by_task)):
+            self._renumber_versions()
+        for k, table in self._tables.items():
+            is_by_row = self._versions and not len(table.group_N)
+            self._arrays[k] = list(map(as_array, table.rows)) if is_by_row else as_array(table.rows_GP)
+        others = (None if k in self._arrays else value for k, value in enumerate(values))
+        self._common = pickle_value(exchange.with_values(others, plan=None))
+
+    def _renumber_versions(self) -> None:
+        for i, part in self._parts.items():
+            if part.tasks.start_C is not None:
+                needed, start_C = np.unique(part.tasks.start_C, return_inverse=True)
+                self._versions[i] = needed.tolist()
+                self._parts[i] = replace(part, tasks=replace(part.tasks, start_C=start_C))
+
+    @property
+    def large_arrays(self) -> list[np.ndarray]:
+        """The arrays that may go through the object store."""
+        each = (array if isinstance(array, list) else [array] for array in self._arrays.values())
+        return [array for arrays in each for array in arrays if not is_inline(array)]
+
+    def pack(self, store: Store) -> dict[int, tuple[bytes, list[Any]]]:
+        """Return each actor's pickled request, and the arguments that are sent beside it."""
+        references: dict[int, dict[int, Any]] = {i: {} for i in self._parts}
+        beside: dict[int, list[Any]] = {i: [] for i in self._parts}
+
+        def by_ray(array: np.ndarray, actors: list[int]) -> dict[int, StoreRef]:
+            is_small = not actors or is_inline(array)
+            for i, argument in (dict.fromkeys(actors, array) if is_small else store(array, actors)).items():
+                beside[i].append(argument)
+            return {i: StoreRef(len(beside[i]) - 1) for i in actors}
+
+        for memory in filter(None, self._memories.values()):
             memory.begin()
-    for value in shared:
-        table = value if _is_table_of_floats(value) else None
-        if table is None and not isinstance(value, Tensor):
-            for values, _ in packed.values():
-                values.append(value)
-            continue
-        rows, by_ray = table.rows if table else value, None
-        arrays = _array(rows) if isinstance(rows, Tensor) else [_array(row) for row in rows]
-        for i, (values, beside) in packed.items():
-            ref: Any = memory.put(0, arrays) if (memory := memories[i]) else None
-            if ref is None:
-                by_ray = (
-                    as_ray_argument(table.rows_GP if table else value, stored) if by_ray is None else by_ray
-                )
-                ref = StoreRef(len(beside))
-                beside.append(by_ray)
-            values.append(TableRef(ref, table.group_N) if table else ref)
-    return {i: (tuple(values), beside) for i, (values, beside) in packed.items()}
+        for k, array in self._arrays.items():
+            found = self._place(array, by_ray)
+            for i, own in references.items():
+                own[k] = TableRef(found[i], self._tables[k].group_N) if k in self._tables else found[i]
+        pickled = lambda i: pickle.dumps(_Request(self._common, references[i], self._parts[i]))
+        return {i: (pickled(i), beside[i]) for i in self._parts}
+
+    def _place(
+        self, array: Any, by_ray: Callable[[np.ndarray, list[int]], dict[int, StoreRef]]
+    ) -> dict[int, Any]:
+        """Return how each actor finds an array, or its own rows of a list."""
+        is_list = isinstance(array, list)
+        found: dict[int, Any] = {}
+        for i, memory in self._memories.items():
+            own = [array[row] for row in self._versions[i]] if is_list else array
+            if memory and (reference := memory.put(0, own)):
+                found[i] = reference
+        others = [i for i in self._parts if i not in found]
+        if not is_list:
+            return found | by_ray(array, others)
+        rows = [by_ray(row, [i for i in others if g in self._versions[i]]) for g, row in enumerate(array)]
+        return found | {i: [rows[g][i] for g in self._versions[i]] for i in others}
 
 
-def unpack_shared(value: Any, memory: SharedMemory | None, beside: tuple[np.ndarray, ...]) -> Any:
-    """In the actor, resolve a value that ``pack_shared`` made. Tensors are not copied."""
+@dataclass(frozen=True)
+class _Request:
+    """Is unpickled as an ``Exchange``, with references in place of its tensors."""
+
+    common: bytes
+    references: dict[int, Any]
+    plan: RoundPlan
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _load_request, (self.common, self.references, self.plan)
+
+
+def _load_request(common: bytes, references: dict[int, Any], plan: RoundPlan) -> Exchange:
+    exchange = ray.cloudpickle.loads(common)
+    return exchange.with_values(
+        (references.get(k, value) for k, value in enumerate(exchange.values)), plan=plan
+    )
+
+
+def unpack_shared(value: Any, memory: SharedMemory | None, beside: Sequence[Any]) -> Any:
+    """In the actor, resolve a value of a request. Tensors are not copied."""
     if isinstance(value, TableRef):
+        if isinstance(value.rows, list):
+            return LazyTable([unpack_shared(row, memory, beside) for row in value.rows], value.group_N)
         return Table(unpack_shared(value.rows, memory, beside), value.group_N)
     if isinstance(value, ArrayRef):
         assert memory is not None, "references are made for this memory"
         return as_tensor(memory.get(value))
-    return as_tensor(beside[value.number]) if isinstance(value, StoreRef) else value
+    if isinstance(value, StoreRef):
+        return as_tensor(beside[value.number])
+    return value
 
 
 def _is_table_of_floats(value: Any) -> bool:
@@ -194,7 +249,8 @@ def _is_table_of_floats(value: Any) -> bool:
     return type(value) in (Table, LazyTable) and len(value.rows) > 0 and value.rows[0].dtype == torch.float32
 
 
-def _array(x: Tensor) -> np.ndarray:
+def as_array(x: Tensor) -> np.ndarray:
+    """Return a tensor for Ray. Readers map an array in the store, where a tensor would be copied for each of them."""
     return x.detach().cpu().contiguous().numpy()
 
 
@@ -230,15 +286,6 @@ def unpack_answers(answers: Sequence[tuple[Partial, SharedMemory | None]], block
     if partials:
         partials[0].nodes = add_sums(sums, blocks).unshared_nodes()
     return partials
-
-
-def add_sums(sums: Iterable[dict[Node, tuple[np.ndarray, ...]]], blocks: int) -> Tree:
-    """Add actors' partial sums as far as the summation tree over ``blocks`` allows. Their arrays are only read."""
-    tree = Tree(blocks)
-    for nodes in sums:
-        for node, values in nodes.items():
-            tree.add(node, tuple(map(as_tensor, values)), borrowed=True)
-    return tree
 
 
 # ---- lines to actors on this machine ---

@@ -28,7 +28,7 @@ import tempfile
 import warnings
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from pyarrow import ArrowException
 
@@ -64,6 +64,7 @@ from raysim.stored.manifest import (
     Row,
 )
 from raysim.stored.outline import outline_text
+from raysim.stored.remote_rows import RowFile
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -163,6 +164,23 @@ class RunState(Protocol):
     cohorts: list[DataFrame]
 
 
+@runtime_checkable
+class RowsAtUrl(Protocol):
+    """A fleet whose hosts write and read the clients' rows behind a URL. ``RayFleet`` describes the methods."""
+
+    def reaches(self, url: str, token: str) -> bool:
+        """Return whether they can."""
+        ...
+
+    def upload_rows(self, url: str) -> list[RowFile]:
+        """Write them."""
+        ...
+
+    def download_rows(self, files: list[RowFile]) -> bool:
+        """Read them."""
+        ...
+
+
 def checkpoint_facts(run: RunState) -> dict[str, Any]:
     """Return what every checkpoint says of its run, for ``read_choices`` and ``Coordinator.restore``."""
     return {
@@ -187,6 +205,10 @@ class RunRecord(Listener):
         run.cohorts = kept(run.cohorts)
         # A checkpoint without a folder holds the metrics itself.
         return list(self.last.manifest.get("rows", [])) if self.last else [], kept(run.tables)
+
+    def load_rows(self, run: RunState) -> None:
+        """Give the run's hosts the clients' rows of the last checkpoint; none if there is none."""
+        run.fleet.load_rows(self.last.rows() if self.last else [])
 
     def update_experiment(self, run: RunState) -> None:
         """Record the rounds and stop rules of a run that has rounds left."""
@@ -244,7 +266,7 @@ class RunFolder(RunRecord):
         if self.upload:
             self._download(self.upload.storage)
         if self.resume:
-            folders = checkpoint.folders(self.root, self.path)
+            folders = checkpoint.folders(self.root, self.path, rows=not simulation.placement.actors)
             self.last, self._unusable = resuming.choose_checkpoint(folders, self.path, simulation, self.place)
             for name, digests in manifest.listed_files(self.path).items():
                 current = manifest.file_digest(storage.content(self.path, name) or b"")
@@ -291,6 +313,23 @@ class RunFolder(RunRecord):
         if self.last:
             self.last = corrections.upgrade_checkpoint(self.last, ready, self.place)
 
+    def load_rows(self, run: RunState) -> None:
+        """See ``RunRecord``. Actors fetch rows from behind a URL themselves. If these are damaged, go further back."""
+        if self.last and (files := self.last.remote_rows()):
+            if isinstance(run.fleet, RowsAtUrl) and run.fleet.download_rows(files):
+                return
+            try:
+                self.last.rows()
+            except CheckpointError:
+                if not self.upload:
+                    raise
+                folders = checkpoint.folders(self.root, self.path)
+                last, self._unusable = resuming.choose_checkpoint(
+                    folders, self.path, run.simulation, self.place
+                )
+                self.last = last and corrections.upgrade_checkpoint(last, run.ready, self.place)
+        super().load_rows(run)
+
     def begin(self, run: RunState) -> tuple[list[Row], list[DataFrame]]:
         """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
         gpus = kernels.on_gpus(run.fleet.kernels, run.simulation.execution)
@@ -319,7 +358,9 @@ class RunFolder(RunRecord):
         self.owner.require()
         if self.upload:
             with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
-                checkpoint.set_aside(checkpoint.folders(self.root, Path(downloads)), self.upload.storage)
+                checkpoint.set_aside(
+                    checkpoint.folders(self.root, Path(downloads), rows=False), self.upload.storage
+                )
         checkpoint.set_aside(checkpoint.folders(storage.folder(self.path), self.path), None)
         self.last = None
 
@@ -419,13 +460,25 @@ class RunFolder(RunRecord):
             give_back()
         save_rows, keep = run.fleet.save_rows, run.simulation.keep_checkpoints
         if self.upload:
-            last = checkpoint.save(self.path, run.server, save_rows, facts, self.place)
+            uploaded = self._upload_rows(run, self.upload)
+            last = checkpoint.save(self.path, run.server, save_rows, facts, self.place, uploaded=uploaded)
             checkpoint.upload(last, self.upload, self.last, keep)
         else:
             last = checkpoint.save(
                 self.path, run.server, save_rows, facts, self.place, self.owner.require, keep
             )
         self.last = last
+
+    def _upload_rows(self, run: RunState, upload: storage.Upload) -> list[RowFile]:
+        """Let actors write their rows behind the URL. Return no files if the rows must go through this process."""
+        url, round = upload.storage.url, run.server.round
+        if isinstance(run.fleet, RowsAtUrl) and run.fleet.reaches(url, self.owner.token):
+            with contextlib.suppress(
+                StorageError
+            ):  # on the other way, a refusal leaves the rows on this disk
+                checkpoint.withdraw(upload, round)
+                return run.fleet.upload_rows(f"{url}/{checkpoint.folder_name(round)}")
+        return []
 
     def _write_clients(self, run: RunState) -> None:
         if len(run.tables) > self._client_tables:

@@ -15,7 +15,7 @@ from raysim.rule import Rule
 from raysim.rules.client_models import looked_at
 from raysim.rules.fedexp import LENGTH, FedExP
 
-_EXCHANGES = {"mean", "weighted", "sum", "rows", "run", "exchange", "observed_model", "groups"}
+_EXCHANGES = {"mean", "weighted", "sum", "rows", "combine", "run", "exchange", "observed_model", "groups"}
 _SETTINGS = {
     "key",
     "initial",

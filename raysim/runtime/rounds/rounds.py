@@ -22,7 +22,7 @@ from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.core.traits import trait
 from raysim.core.warning_categories import TrainingWarning
-from raysim.engine.round_plan import RoundPlan, Tasks
+from raysim.engine.round_plan import ALIKE, RoundPlan, Tasks
 from raysim.evaluation.client_names import client_names
 from raysim.privacy.planned import secret_size
 from raysim.runtime.preparation.initial_models import initial_models
@@ -79,7 +79,8 @@ class Rounds:
         Running statistics and the record of each round read the model anyway.
         """
         is_read = self.ready.statistics or self.recording
-        if type(clients) is Clients and self.ready.simulation.placement.actors and not is_read:
+        is_remote = self.ready.simulation.placement.actors or getattr(self.fleet, "counts_traffic", False)
+        if type(clients) is Clients and is_remote and not is_read:
             clients.held_sums = self._held_sums
 
     def eligible(self, server: Server) -> np.ndarray | None:
@@ -99,6 +100,7 @@ class Rounds:
         if type(selection) is Uniform:  # it needs no pool and no checks, whose time small rounds would feel
             ids, uniform = self._attackers.cohort(reach)
             plan = self._plan(ids, server.round, uniform)
+            self._announce_next_round(plan)
             return self.begin_cohort(plan, server)
         candidates = Candidates(self.ready, self.fleet, server)
         pool = Pool(
@@ -120,6 +122,19 @@ class Rounds:
         if pool.losses_read:
             clients.withdraw((EPSILON,), LOSSES_READ)
         return clients
+
+    def _announce_next_round(self, plan: RoundPlan) -> None:
+        """Tell a fleet of actors the plan after this one, if nothing but the seed decides it."""
+        ready = self.ready
+        expect = getattr(self.fleet, "expect_round", None)
+        is_regular = plan.uniform and plan.tasks is ALIKE and not ready.kinds
+        if (
+            expect
+            and is_regular
+            and ready.cohort < ready.shards.number
+            and plan.round + 1 < ready.simulation.rounds
+        ):
+            expect(functools.partial(ready.plan, plan.round + 1))
 
     def _plan(self, ids: np.ndarray, round: int, uniform: bool) -> RoundPlan:
         plan = self.ready.plan_for(ids, round, self.tasks(ids, round))

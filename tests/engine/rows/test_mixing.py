@@ -42,7 +42,7 @@ def store_of(ids, rows_NP, order=None):
 def mixed(W, rows_NP):
     """All on one host."""
     store = store_of(IDS, rows_NP)
-    mix(store, "model", Mixing.of(csr_array(W), IDS), np.empty(0, np.int64), None)
+    mix(store, "model", Mixing.of(csr_array(W), IDS))
     return store.pick("model", IDS)
 
 
@@ -68,14 +68,14 @@ def test_bits_do_not_depend_on_the_hosts(seed, second, order):
         store = store_of(ids, x_NP, [i for i in IDS[list(order)] if i in ids])
         part = whole.part(np.flatnonzero(here))
         far = np.setdiff1d(part.neighbour_E, ids)
-        halo = x_NP[torch.from_numpy(np.searchsorted(IDS, far))] if len(far) else None
+        halo = x_NP[torch.from_numpy(np.searchsorted(IDS, far))]
         for _ in range(2):  # the second time in the memory that the first one left
             fresh = store_of(ids, x_NP)
             put, slots = store.checkout(ids, "model", torch.zeros(P))
             put.copy_(fresh.pick("model", ids))
             if slots is not None:
                 store.write("model", put, slots)
-            mix(store, "model", part, far, halo)
+            mix(store, "model", part, [far], [halo])
             assert torch.equal(store.pick("model", ids), expected[torch.from_numpy(here)])
         assert not store.pick("model", np.array([99])).any()
 

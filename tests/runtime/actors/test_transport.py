@@ -14,11 +14,13 @@ import ray.cloudpickle
 import torch
 
 import raysim as rs
+from raysim.channel.exchange import Exchange
 from raysim.engine.table import LazyTable, Table
 from raysim.runtime.actors import transport
 from raysim.runtime.actors.ray_fleet import RayFleet
 from raysim.runtime.actors.transport import Address, Line, LineListener, pickle_value, wrap_for_ray
 from raysim.runtime.conduct import conduct
+from raysim.runtime.prepare import prepare
 from tests.experiments import digits, same
 from tests.processes import kill
 from tests.runtime.client_actors import conducted, on
@@ -112,14 +114,19 @@ def test_both_ends_read_the_arrays_of_the_other(listener, line):
     assert ends[0].put(0, np.zeros(transport.SIDE, np.uint8)).offset == 0
 
 
+def packed(shared, memory):
+    plan = prepare(digits()).plan(0)
+    return transport.Requests(Exchange(len, shared, plan, "sum"), {0: plan}, {0: memory}).pack(None)[0]
+
+
 @pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="no shared memory without names here")
 def test_tables_go_through_shared_memory(listener, line):
     rows_GP = torch.arange(30_000.0).view(3, -1)
     tables = Table(rows_GP, np.array([2, 0])), LazyTable(list(rows_GP))
-    values, beside = transport.pack_shared(tables, {0: line.memory})[0]
+    call, beside = packed(tables, line.memory)
     assert not beside
-    assert len(pickle_value(values)) < 1000
-    for table, value in zip(tables, values, strict=True):
+    assert len(call) < 3000
+    for table, value in zip(tables, ray.cloudpickle.loads(call).values, strict=False):
         got = transport.unpack_shared(value, listener.memory, ())
         assert torch.equal(got.rows_GP, rows_GP)
         np.testing.assert_array_equal(got.group_N, table.group_N)
@@ -127,7 +134,8 @@ def test_tables_go_through_shared_memory(listener, line):
 
 def test_tables_of_other_types_are_sent_whole():
     table = Table(torch.ones(2, 3, dtype=torch.bfloat16))
-    assert transport.pack_shared((table,), {0: None})[0][0][0] is table
+    call, _ = packed((table,), None)
+    assert ray.cloudpickle.loads(call).values[0].rows_GP.dtype == torch.bfloat16
 
 
 def no_line(*_):

@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
-from raysim.channel.exchange import sums_sent
 from raysim.stored import checkpoint
 from tests.experiments import digits, same
 from tests.processes import until
@@ -141,17 +140,44 @@ def on(actors):
 
 
 @pytest.mark.sample(1)
-@pytest.mark.parametrize(("clients", "sums"), [(8, 2), (12, 4)])
-def test_a_model_is_stored_once_a_round_and_a_node_adds_the_sums_of_its_actors(
-    cluster, tmp_path, clients, sums
-):
+@pytest.mark.parametrize("clients", [8, 12])
+def test_a_model_is_stored_once_a_round_and_the_head_gets_one_sum(cluster, tmp_path, clients):
     """Four actors on two nodes. Of twelve blocks, a node has 0-3 and 4-5, and the other 6-7 and 8-11."""
     fields = {"partition": rs.partitions.IID(clients=clients), "model": rs.models.MLP(hidden=(4000,))}
     fields |= {"cohort": None, "execution": rs.Execution("inplace", block=1), "evaluate_every": 1}
     _, file = written(tmp_path, rounds=3, placement=on(4), **fields)
     with cluster.start(["-c", COUNTING, str(file)]) as driver:
-        assert said(driver.stdout) == {"same": True, "models": 1 + 3, "sums": [sums] * 3}
-    assert sums_sent(clients, 2) == sums
+        assert said(driver.stdout) == {"same": True, "models": 1 + 3, "sums": [1] * 3}
+
+
+LOSING = """
+import json, sys, ray
+import raysim as rs
+from raysim.runtime.actors.between_nodes import BetweenNodes
+from raysim.runtime.cluster import placement_groups
+from raysim.runtime.conduct import conduct
+add, sums = BetweenNodes.add, []
+def add_and_lose(self, outlines, blocks):
+    sums.append(len(outlines))
+    if len(sums) == 2:
+        ray.kill(self.relay(list(outlines)[-1]))
+    return add(self, outlines, blocks)
+BetweenNodes.add = add_and_lose
+sim = rs.Simulation.from_yaml(open(sys.argv[1]).read())
+placement_groups.connect(sim.placement)
+x_P = conduct(sim).server.x_P
+alone = conduct(sim.replaced(placement=rs.Placement())).server.x_P
+facts = {"same": x_P.equal(alone), "nodes": min(sums), "repeated": len(sums) > sim.rounds}
+print("said: " + json.dumps(facts), flush=True)
+"""
+
+
+def test_an_actor_that_dies_while_its_node_holds_a_sum_changes_nothing(cluster, tmp_path):
+    until(lambda: cluster.ask("left")["groups"] == 0)
+    fields = {"rule": rs.rules.Averaging(), "model": rs.models.MLP(hidden=(4000,)), "cohort": None}
+    _, file = written(tmp_path, rounds=3, placement=replace(on(2), cpus_per_actor=2), **fields)
+    with cluster.start(["-c", LOSING, str(file)]) as driver:
+        assert said(driver.stdout) == {"same": True, "nodes": 2, "repeated": True}
 
 
 SHARING = """
