@@ -201,7 +201,14 @@ def need(simulation: Simulation) -> Need:
         process=CUDA_CONTEXT if device == "cuda" else PROCESS,
         work=block * sizes.training_client + _MODELS * sizes.model + kept / hosts,
         data=sizes.data,
-        idle=without_work(in_a_round(sim.rule, cohort), most, device, actors, sim.execution.block),
+        idle=without_work(
+            in_a_round(sim.rule, cohort),
+            most,
+            device,
+            actors,
+            sim.execution.block,
+            work_N=sim.local.work_of(shards.sizes_N),
+        ),
         least=sizes.training_client + sizes.kept_client + _MODELS * sizes.model,
         guessed=maybe_kept / hosts + block * sizes.model + sizes.frozen,
     )

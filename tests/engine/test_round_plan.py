@@ -1,6 +1,7 @@
 """Rounds are shared out equally between actors with GPUs, in every way that a cohort comes about."""
 
 import itertools
+import re
 
 import numpy as np
 import pytest
@@ -8,8 +9,16 @@ from hypothesis import given, settings, strategies as st
 
 import raysim as rs
 from raysim.core.local import Local
-from raysim.engine.forms.blocks import choose_block, idle_actors, shares_of
-from raysim.engine.round_plan import Shards, Tasks, blocks_by_actor, number_of_blocks, plan_round, plan_tasks
+from raysim.engine.forms.blocks import choose_block, idle_actors, shares_of, without_work
+from raysim.engine.round_plan import (
+    Shards,
+    Tasks,
+    blocks_by_actor,
+    cohort_ids,
+    number_of_blocks,
+    plan_round,
+    plan_tasks,
+)
 from raysim.optimizers import SGD
 from tests.experiments import digits
 
@@ -93,6 +102,24 @@ def test_a_block_for_idle_actors():
     assert idle_actors(100, block, 16)[0] == 0
     assert idle_actors(3, 3, 4) == (3, 3)
     assert idle_actors(100, 25, 4)[0] == 0
+
+
+def test_advice_for_clients_of_unequal_size_keeps_half_of_the_actors_busy():
+    sizes = np.ceil(np.random.default_rng(0).lognormal(3.4, 1, 10_000)).astype(np.int64)
+    data = Shards(np.concatenate([[0], np.cumsum(sizes)]))
+    said = without_work(1000, 50, "cpu", 256, work_N=EPOCH.work_of(sizes))
+    block, actors = (int(re.search(rf"{field}=(\d+)", said)[1]) for field in ("block", "actors"))
+
+    def loads(actors, round):
+        plan = plan_round(EPOCH, data, cohort_ids(0, round, 10_000, 1000), round, block)
+        runs = blocks_by_actor(plan, EPOCH, data, actors)
+        return [sizes[plan.ids_C[plan.bounds[a] : plan.bounds[b]]].sum() for a, b in runs]
+
+    few, all_of_them = (np.array([loads(number, r) for r in range(10)]) for number in (actors, 256))
+    assert few.mean() / few.max(1).mean() > 0.7
+    assert few.max(1).mean() < 1.3 * all_of_them.max(1).mean()
+    assert "share a block" in without_work(1000, 50, "cpu", 20, work_N=EPOCH.work_of(sizes))
+    assert not without_work(1000, 50, "cpu", 20)
 
 
 def test_dropouts_among_clients_with_models_of_their_own():

@@ -5,6 +5,10 @@ Runs, the predictor and ``raysim doctor`` all use this module.
 
 from __future__ import annotations
 
+import math
+
+import numpy as np
+
 from raysim.engine.forms import FORMS
 from raysim.engine.round_plan import number_of_blocks
 
@@ -20,6 +24,7 @@ GPU_MOST = 1 << 14  # well below the 65,535 matrices or groups that some of CUDA
 # A cohort worth splitting has a multiple of 4 blocks, so that 1, 2 or 4 actors share the work evenly.
 BLOCKS = 4
 OWN_BLOCKS = 64  # the user's own code is no faster in large blocks, and many spread well over actors
+UNEVEN = 2  # factor of lost time, or of needless actors, from which a run gives advice
 
 
 def choose_block(
@@ -70,28 +75,51 @@ def shares_of(device: str, actors: int, block: int | None) -> int:
     return max(1, actors) if device == "cuda" and block is None else 1
 
 
-def idle_actors(clients: int, block: int, actors: int, shares: int = 1) -> tuple[int, int]:
+def idle_actors(
+    clients: int, block: int, actors: int, shares: int = 1, work_N: np.ndarray | None = None
+) -> tuple[int, int]:
     """Return how many actors have no work in a round, and the block size that minimises the largest load.
+
+    That is ``block`` itself if all have work, unless the block of the largest clients takes twice as long as need be.
 
     Args:
         clients: clients in a round.
         block: clients in a block at most.
         actors: number of actors.
         shares: see ``shares_of``.
+        work_N: the work of all clients of the experiment; None if it is equal.
     """
     idle = max(0, actors - number_of_blocks(clients, block, shares))
     sizes = range(1, min(CPU_BLOCK, clients // actors) + 1)
-    if not idle or not sizes:
+    if not sizes:
         return idle, block
-    # The overhead of a block's torch calls is about the cost of one more client.
-    busiest = lambda size: -(-number_of_blocks(clients, size) // actors) * (size + 1)
-    return idle, min(sizes, key=lambda size: (busiest(size), -size))
+    # Blocks hold clients by decreasing work. The overhead of a block's torch calls is about the cost of one more.
+    first_block_C = np.cumsum(_typical_work(clients, work_N)) + 1
+    evenly = lambda size: -(-number_of_blocks(clients, size) // actors) * (size + 1)
+    busiest = lambda size: max(evenly(size), first_block_C[size - 1])
+    best = min(sizes, key=lambda size: (busiest(size), -size))
+    is_uneven = shares == 1 and first_block_C[min(block, clients) - 1] > UNEVEN * busiest(best)
+    return idle, best if idle or is_uneven else block
+
+
+def _typical_work(clients: int, work_N: np.ndarray | None) -> np.ndarray:
+    """Return the work of a typical cohort's clients over their mean, in decreasing order, [C]."""
+    if work_N is None:
+        return np.ones(clients)
+    work_C = np.sort(work_N)[::-1][(2 * np.arange(clients) + 1) * len(work_N) // (2 * clients)]
+    return work_C / work_C.mean()
 
 
 def without_work(
-    clients: int, block: int, device: str, actors: int, given: int | None = None, resumed: bool = False
+    clients: int,
+    block: int,
+    device: str,
+    actors: int,
+    given: int | None = None,
+    resumed: bool = False,
+    work_N: np.ndarray | None = None,
 ) -> str:
-    """Return advice if some actors have no work, since a round has fewer blocks; "" if all have some.
+    """Return advice if some actors have no work, or wait for much of a round; "" if all are well used.
 
     Args:
         clients: clients in a round.
@@ -100,20 +128,34 @@ def without_work(
         actors: number of actors; 0 for none.
         given: the user's ``execution.block``.
         resumed: whether the run keeps the block that it began with.
+        work_N: the work of all clients of the experiment; None if it is equal.
     """
-    idle, better = idle_actors(clients, block, actors, shares_of(device, actors, given)) if actors else (0, 0)
-    if not idle:
+    if not actors:
         return ""
-    busy, many = actors - idle, clients >= actors
-    number, unit = (busy, "block") if many else (clients, "client")
-    has = f"{number:,} {unit}{'s' * (number > 1)}"
-    if not many:
-        advice = f"Use {busy:,}, or more clients in a round."
-    elif resumed:
-        advice = f"Use {busy:,}."
-    else:
-        change = "leave out execution.block" if device == "cuda" else f"set execution.block={better}"
-        advice = f"To use all of them, {change}."
-    return (
-        f"{idle:,} of {actors:,} actors {'have' if idle > 1 else 'has'} no work: a round has {has}. {advice}"
-    )
+    idle, better = idle_actors(clients, block, actors, shares_of(device, actors, given), work_N)
+    change = "leave out execution.block" if device == "cuda" else f"set execution.block={better}"
+    sentences = []
+    if idle:
+        busy, many = actors - idle, clients >= actors
+        number, unit = (busy, "block") if many else (clients, "client")
+        has = f"{number:,} {unit}{'s' * (number > 1)}"
+        sentences.append(
+            f"{idle:,} of {actors:,} actors {'have' if idle > 1 else 'has'} no work: a round has {has}."
+        )
+        if not many:
+            return f"{sentences[0]} Use {busy:,}, or more clients in a round."
+        if resumed:
+            return f"{sentences[0]} Use {busy:,}."
+        sentences.append(f"To use all of them, {change}.")
+    elif better != block and not resumed:
+        sentences.append(
+            f"The largest clients share a block, for which the other actors wait. To spread them, {change}."
+        )
+    largest = _typical_work(clients, work_N)[0]
+    enough = math.ceil(clients / largest)
+    if UNEVEN * enough <= actors:
+        sentences.append(
+            f"The largest client of a round has about {largest:.0f} times the mean work, so placement.actors={enough} "
+            "would be nearly as fast."
+        )
+    return " ".join(sentences)

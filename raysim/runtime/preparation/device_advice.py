@@ -51,7 +51,8 @@ def advice(ready: Prepared, resumed: bool = False) -> Iterator[str]:
     if text := shared_gpus(place, ready.form):
         yield text
     given, together = sim.execution.block, in_a_round(sim.rule, cohort)
-    if text := without_work(together, ready.block, ready.device, place.actors, given, resumed):
+    work_N = sim.local.work_of(setup.shards.sizes_N)
+    if text := without_work(together, ready.block, ready.device, place.actors, given, resumed, work_N):
         yield text
 
 
