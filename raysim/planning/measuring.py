@@ -10,7 +10,8 @@ import json
 import math
 import os
 import time
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Hashable
 from dataclasses import asdict, dataclass, fields, is_dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -33,12 +34,14 @@ from raysim.engine.machine.threads import threads
 from raysim.engine.round_plan import number_of_blocks
 from raysim.engine.rows.mixing import Mixing
 from raysim.engine.rows.personal_layers import whole_model
+from raysim.engine.table import Table
 from raysim.engine.work import FORWARD
 from raysim.network.shared_state import SharedState
 from raysim.planning.machines import cores
 from raysim.planning.shortened import BATCH, FewerTests, with_less_work
 from raysim.planning.unlimited import without_budgets
 from raysim.runtime.actors.local_fleet import LocalFleet
+from raysim.runtime.actors.slices import key_of
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.preparation.sizes import ByteSizes
@@ -57,6 +60,7 @@ COHORT = 1000  # clients that are measured at most where a rule samples them
 ACTORS = 4  # that are measured at most
 MOST = 60  # rounds, and calls, that are measured at most
 FLOPS = {"cpu": 2e10, "cuda": 2e13}  # of a measured round or evaluation; longer ones are shortened
+RECENT = 4  # exchanges for which other nodes keep a vector
 LONG_S = 2.0  # after so long a measurement no further one is needed
 
 Clock = Callable[[], float]
@@ -78,6 +82,10 @@ class Round:
     trained: float = 0.0  # clients in all exchanges
     examples: float = 0.0  # gradients of single examples, of all clients
     gradients: float = 0.0  # of batches, that a stack of clients computes one after the other
+    repeated_bytes: float = (
+        0.0  # those of ``sent_bytes`` that other nodes still have from an earlier exchange
+    )
+    held_bytes: float = 0.0  # of sums that come back only for an evaluation
 
 
 @dataclass(frozen=True)
@@ -358,11 +366,14 @@ def _examples(ready: Prepared) -> int:
 class _Meter(LocalFleet):
     """All clients in this process; adds up what exchanges take and what would travel between machines."""
 
+    counts_traffic = True
+
     def __init__(self, fleet: LocalFleet, clock: Clock) -> None:
         self.host = fleet.host
         self.setup = fleet.setup
         self.clock = clock
         self.total: dict[str, float] = {}
+        self._recent: deque[set[Hashable]] = deque(maxlen=RECENT)
 
     def _add(self, begin: float, **more: float) -> None:
         if self.host.device.type == "cuda":
@@ -373,14 +384,27 @@ class _Meter(LocalFleet):
     def exchange(self, exchange: Exchange) -> list[Partial]:
         begin = self.clock()
         partials = super().exchange(exchange)
+        if exchange.collect is not None:  # counted as held, since only an evaluation needs it
+            return partials
         (found,) = partials
         number = len(exchange.plan.ids_C)
         back = _nbytes((found.rows, found.reports, found.bits_C)) / number
         sent = _nbytes((exchange.function, exchange.values))
         sums = _nbytes(found.nodes)
         counted = self._count_gradients(exchange, found)
+        counted["held_bytes"] = _nbytes(self.host.held.get(exchange.hold.ticket)) if exchange.hold else 0
+        counted["repeated_bytes"] = self._count_repeated(exchange)
         self._add(begin, sent_bytes=sent, sum_bytes=sums, client_bytes=back, trained=number, **counted)
         return partials
+
+    def _count_repeated(self, exchange: Exchange) -> int:
+        """Return the bytes of the vectors that one of the last exchanges has sent too."""
+        vectors = [value for value in exchange.values if isinstance(value, Tensor)]
+        vectors += [row for value in exchange.values if isinstance(value, Table) for row in value.rows]
+        sizes = {key_of(x.numpy(force=True)): x.nbytes for x in vectors if x.dtype == torch.float32}
+        known = set().union(*self._recent)
+        self._recent.append(set(sizes))
+        return sum(size for key, size in sizes.items() if key in known)
 
     def _count_gradients(self, exchange: Exchange, found: Partial) -> dict[str, float]:
         """Count an exchange's per-example gradients, and the batch gradients that run one after the other."""

@@ -3,38 +3,42 @@
 ``predict_run`` multiplies what was measured:
 
     training      clients' work * clients / measured clients * slowdown / speed * the busiest actor's share of it
-    network       bytes from and to the coordinator / rate of its machine, or those of a node if that takes longer
+    network       bytes / rate of the links that they pass; see ``traffic.py``
     coordinator   its own work, and the time to copy those bytes
     calls         a fixed time for each exchange, and for each actor in it
 
-The parts of a round are added, since nothing overlaps. Traffic is what the simulation moves and not what its clients
-would send: a compressed update travels as part of a whole sum. A round of an asynchronous rule is one update of the
-server, and only the clients of one exchange train side by side. Probes, checkpoints, stop rules, lost machines and
-other users of the cluster are left out.
+The parts of a round are added, except that rows for the next round move during training. Traffic is what the simulation
+moves and not what its clients would send: a compressed update travels as part of a whole sum. A round of an
+asynchronous rule is one update of the server, and only the clients of one exchange train side by side. Probes,
+checkpoints, stop rules, lost machines and other users of the cluster are left out.
 """
 
 from __future__ import annotations
 
+import functools
 import math
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from raysim.channel.exchange import HEAVY, ROWS_LIMIT, sums_sent
+from raysim.channel.exchange import HEAVY, ROWS_LIMIT
 from raysim.core.interfaces import Aggregator, Topology
 from raysim.core.plugin import ConfigError
+from raysim.core.traits import trait
 from raysim.engine.forms.blocks import choose_block, shares_of, without_work
 from raysim.engine.round_plan import number_of_blocks
+from raysim.engine.rows.mixing import HALO
+from raysim.planning import traffic
 from raysim.planning.machines import ClusterSpec, Machine, here
-from raysim.planning.measuring import Calibration, busiest_share
+from raysim.planning.measuring import Calibration, Round, busiest_share
 from raysim.report.units import data_size, duration
 from raysim.runtime.preparation.sizes import CUDA_CONTEXT, ByteSizes
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
-INLINE_BYTES = 90_000  # Ray sends larger tensors once to each node, smaller ones with each call
+WORTH_DOUBLING = 1.25  # times as fast, for twice the nodes to pay
 CLIENT_BYTES = 16  # of a call for each client: its id and weight
 EDGE_BYTES = 12  # of an entry of a mixing matrix
 EDGES = 10_000_000  # of a mixing matrix that is written out; larger ones are scaled up
@@ -82,7 +86,10 @@ class MemoryNeeds:
 
 @dataclass(frozen=True)
 class Forecast:
-    """What a run takes. ``busy`` holds shares of a round's time and of memory; ``idle`` actors have no work."""
+    """What a run takes. ``busy`` holds shares of a round's time and of memory; ``idle`` actors have no work.
+
+    From ``enough_nodes`` on, twice the nodes are less than 1.25 times as fast; it is None without a cluster.
+    """
 
     actors: int
     idle: int
@@ -96,6 +103,7 @@ class Forecast:
     memory: MemoryNeeds
     busy: dict[str, float]
     notes: list[str] = field(default_factory=list)
+    enough_nodes: int | None = None
 
     @property
     def first(self) -> str:
@@ -164,10 +172,17 @@ def predict_run(
     block = simulation.execution.block or choose_block(cohort, *form)
     case = _Case(simulation, facts, cluster, per_node, clients, cohort, block, speed)
     found = case.predict()
-    twice = replace(case, cluster=replace(cluster, nodes=2 * cluster.nodes)).cost()
+    twice = case.on(2 * cluster.nodes).cost()
     gain = found.round_s / max(twice.seconds, 1e-12)
     doubled = f"Twice the nodes: {duration(twice.seconds)} a round, {gain:.2f} times as fast."
     full = [f"It does not fit: {name} would be {share:.0%} full." for name, share in found.full.items()]
+    if cluster.head:
+        enough = case.enough_nodes()
+        found = replace(found, enough_nodes=enough)
+        doubled += (
+            f" More than {enough:,} node{'s' * (enough > 1)} do not pay: twice as many would save less than a fifth of "
+            "a round."
+        )
     found.notes.extend([*case.notes(), *case.notes_on_rounds(), doubled, *full])
     return found
 
@@ -233,6 +248,36 @@ class _Case:
     def _part_of_rule(self, kind: type) -> Any:
         return next((value for value in vars(self.simulation.rule).values() if isinstance(value, kind)), None)
 
+    @property
+    def combines_slices(self) -> bool:
+        """Whether the actors each aggregate a slice of all rows, as for a median, in place of the coordinator."""
+        aggregator = self._part_of_rule(Aggregator)
+        if aggregator is None or not trait(aggregator, "by_coordinate", inherited=False):
+            return False
+        row = 4 * self.facts.parameters
+        return self.cohort * row > ROWS_LIMIT or (self.cluster.head is not None and row > HEAVY)
+
+    @property
+    def layout(self) -> traffic.Layout:
+        busy = min(self.actors, self.blocks)
+        head = self.cluster.head
+        rates = (_rate(head), _rate(self.cluster.worker)) if head else ()
+        return traffic.Layout(
+            math.ceil(busy / self.per_node), busy, self.blocks, 4 * self.facts.parameters, *rates
+        )
+
+    def on(self, nodes: int) -> _Case:
+        """The same experiment on another number of nodes."""
+        return replace(self, cluster=replace(self.cluster, nodes=nodes))
+
+    def enough_nodes(self) -> int:
+        """The first power of two of nodes that is not worth doubling, and after which the next is not either."""
+        seconds = functools.cache(lambda nodes: self.on(nodes).cost().seconds)
+        nodes = 1
+        while any(seconds(nodes) > WORTH_DOUBLING**k * seconds(nodes << k) for k in (1, 2)):
+            nodes *= 2
+        return nodes
+
     def predict(self) -> Forecast:
         facts = self.facts
         cluster = self.cluster
@@ -241,6 +286,9 @@ class _Case:
         memory = self.memory()
         evaluation_s = facts.evaluation_s * self._slowest(facts.chunks) + facts.calls.call_s
         evaluation_s += facts.calls.actor_s * min(facts.chunks, self.actors)
+        observed = Round(exchanges=1, sent_bytes=facts.round.held_bytes, sum_bytes=facts.round.held_bytes)
+        fetching = traffic.of_vectors(observed, self.layout)
+        evaluation_s += fetching.head_s + fetching.node_s
         data_s = cluster.nodes * self.sizes.data / _rate(cluster.head) if cluster.head else 0.0
         whole_s = (
             facts.calls.start_s + data_s + sim.rounds * cost.seconds + count_evaluations(sim) * evaluation_s
@@ -271,48 +319,65 @@ class _Case:
         facts = self.facts
         each = self.facts.round
         calls = self.facts.calls
-        head = self.cluster.head
+        layout = self.layout
         grown = self.cohort / facts.cohort
         cohort = self.cohort
-        busy = min(self.actors, self.blocks)
         moving = cohort
         exchanges = each.exchanges
-        if (
-            not self.simulation.rule.waits
-        ):  # a round has the same arrivals in any cohort; wider exchanges are rarer
+        if not self.simulation.rule.waits:
+            # A round has the same arrivals in any cohort; wider exchanges are rarer.
             grown = 1.0
             cohort = facts.together
             moving = each.trained
             exchanges *= facts.together / self.together
-        nodes = math.ceil(busy / self.per_node)
-        edges, swapped, pairs = self._mixing_costs(busy)
+        training_s = each.work_s * grown * self._slowest(self.blocks, facts.largest / self.together)
+        own_s = each.coordinator_s * (grown if self.rowwise else 1.0)
+        edges, swapped, pairs = self._mixing_costs(layout.actors)
+        moved = traffic.of_vectors(each, layout)
+        crossing = swapped if self.per_node == 1 else self._mixing_costs(layout.nodes)[1]
+        moved += traffic.between_nodes(crossing, layout)
         if self.sizes.kept_client and self.cohort < self.clients:  # rows follow their clients to other actors
-            swapped += self.sizes.kept_client * moving * (1 - 1 / self.actors)
+            kept = self.sizes.kept_client * moving
+            swapped += kept * self._share_away(self.actors)
             pairs += 2 * min(moving, self.actors * (self.actors - 1))
-        large = each.sent_bytes > INLINE_BYTES * each.exchanges
-        sums = busy * max(1.0, math.log2(self.blocks / busy))  # neighbouring blocks come back as one sum
-        if head and each.sum_bytes > HEAVY * each.exchanges:
-            sums = sums_sent(self.blocks, nodes)
+            moved += self._moving_rows(kept, training_s)
+        returned = cohort * each.client_bytes
+        if self.combines_slices:
+            moved += traffic.between_nodes(returned * (1 - 1 / layout.nodes), layout)
+            returned = each.client_bytes
+            own_s /= layout.nodes
         ids = CLIENT_BYTES * cohort * each.exchanges + EDGE_BYTES * edges
-        down = each.sent_bytes * (nodes if large else busy) + ids
-        up = sums * each.sum_bytes + cohort * each.client_bytes + each.fetched_bytes
-        node_down, node_up = ((total + swapped) / nodes for total in (down, up))
-        head_s = (down + up) / _rate(head) if head else 0.0
-        node_s = (node_down + node_up) / _rate(self.cluster.worker) if head else 0.0
-        copied = up + ids + each.sent_bytes * (1 if large else busy)
+        moved += traffic.through_head(ids, returned + each.fetched_bytes, layout)
+        is_stored = each.sent_bytes > traffic.INLINE_BYTES * each.exchanges
+        copied = moved.up + ids + each.sent_bytes * (1 if is_stored else layout.actors)
         return RoundCost(
-            training_s=each.work_s * grown * self._slowest(self.blocks, facts.largest / self.together),
-            head_network_s=head_s if head_s >= node_s else 0.0,
-            node_network_s=node_s if node_s > head_s else 0.0,
-            coordinator_s=each.coordinator_s * (grown if self.rowwise else 1.0)
-            + (FAR_BYTE_S if head else NEAR_BYTE_S) * copied,
-            calls_s=exchanges * (calls.call_s + calls.actor_s * busy) + calls.actor_s * pairs,
-            down_bytes=down,
-            up_bytes=up,
+            training_s=training_s,
+            head_network_s=moved.head_s,
+            node_network_s=moved.node_s,
+            coordinator_s=own_s + (FAR_BYTE_S if layout.is_cluster else NEAR_BYTE_S) * copied,
+            calls_s=exchanges * (calls.call_s + calls.actor_s * layout.actors) + calls.actor_s * pairs,
+            down_bytes=moved.down,
+            up_bytes=moved.up,
             halo_bytes=swapped,
-            node_down_bytes=node_down,
-            node_up_bytes=node_up,
+            node_down_bytes=moved.node_down,
+            node_up_bytes=moved.node_up,
         )
+
+    def _share_away(self, places: int) -> float:
+        """The share of a cohort whose rows are on another of so many actors or nodes."""
+        share = 1 - 1 / places
+        if shares_of(self.device, self.actors, self.simulation.execution.block) == 1:
+            return share
+        # Each client has a home. A home's clients in a cohort vary by their square root, and the excess goes elsewhere.
+        return share * min(1.0, math.sqrt(2 * self.actors / (math.pi * self.cohort)))
+
+    def _moving_rows(self, size: float, training_s: float) -> traffic.Traffic:
+        """The traffic of a cohort's kept rows. Those of clients that sat out the round before have moved during it."""
+        layout = self.layout
+        crossing = size * self._share_away(layout.nodes)
+        early = 1 - self.cohort / self.clients if self.simulation.rule.waits else 0.0
+        ahead = traffic.between_nodes(crossing * early, layout, hidden_s=training_s)
+        return ahead + traffic.between_nodes(crossing * (1 - early), layout)
 
     def _mixing_costs(self, actors: int) -> tuple[float, float, float]:
         """Return a round's mixing-matrix entries, bytes sent between actors, and pairs of communicating actors."""
@@ -346,6 +411,9 @@ class _Case:
         trained = self.clients if kept else min(self.clients, self.simulation.rounds * self.cohort)
         actor = facts.calls.process_bytes + facts.memory.data + ACTOR_CLIENT_BYTES * self.clients
         actor += OWN_CLIENT_BYTES * trained / self.actors
+        # Neighbours' rows arrive in turns, each of which brings at most as many bytes as the actor has itself.
+        own = facts.round.mixed_bytes * self.clients / self.actors
+        halo = min(self._mixing_costs(self.actors)[1] / self.actors, max(HALO, own))
         gpu = 0.0
         if self.cluster.worker.gpus:
             gpu = CUDA_CONTEXT + sizes.data + kept + max(training, facts.step_bytes)
@@ -353,6 +421,9 @@ class _Case:
             if not facts.calls.measured:  # measured actors had trained
                 actor += training
             actor = kept + max(actor, facts.step_bytes)
+        actor += 2 * halo  # what it sends, and what it gets
+        if self.combines_slices:
+            actor += 3 * self.cohort * facts.round.client_bytes / self.actors  # sent, received and sorted
         head = self._head_bytes()
         beside = sizes.data + RAY_NODE_BYTES if self.cluster.head else head
         return MemoryNeeds(actor, gpu, self.per_node * actor + beside, head)
@@ -360,7 +431,8 @@ class _Case:
     def _head_bytes(self) -> float:
         facts = self.facts
         shared_model = 4 * facts.parameters
-        answers = facts.round.sum_bytes * self.actors + facts.round.client_bytes * self.cohort
+        answers = facts.round.sum_bytes * (1 if self.layout.has_slices else self.actors)
+        answers += facts.round.client_bytes * (1 if self.combines_slices else self.cohort)
         if not self.simulation.rule.waits:  # the model that each client at work began from, and its update
             answers += 2 * shared_model * self.cohort
         data = 2 * self.sizes.data  # the object store has it, too
@@ -382,7 +454,7 @@ class _Case:
         if worker.gpus:
             sharing = math.ceil(self.per_node / worker.gpus)
             busy["memory of a GPU"] = sharing * memory.gpu_bytes / (worker.gpu_memory_gb * 1e9)
-        if rows >= 4 * self.facts.parameters:
+        if rows >= 4 * self.facts.parameters and not self.combines_slices:
             busy["memory for rows in one place"] = self.cohort * rows / ROWS_LIMIT
         if head:
             busy["memory of the head"] = memory.head_bytes / (head.memory_gb * 1e9)

@@ -183,3 +183,54 @@ def test_the_memory_of_real_actors_is_predicted():
     assert seconds > 0
     if memory:  # Linux tells
         assert 1 / check.BETWEEN < on(1, 1, sim, facts, head=None).memory.actor_bytes / memory < check.BETWEEN
+
+
+MODEL = 40e6
+LARGE = replace(
+    FACTS,
+    parameters=int(MODEL / 4),
+    round=Round(work_s=8.0, exchanges=1, sent_bytes=MODEL, sum_bytes=MODEL),
+)
+ALONE = SIM.replaced(execution=rs.Execution(block=1))
+
+
+def test_the_head_sends_and_receives_a_large_model_once():
+    for nodes in (2, 4, 50):
+        found = on(nodes, 1, ALONE, LARGE).round
+        assert (found.down_bytes, found.up_bytes) == pytest.approx((MODEL, MODEL), rel=1e-3)
+        assert found.head_network_s == pytest.approx(2 * MODEL / 0.5e9, rel=1e-3)
+
+
+def test_nodes_that_do_not_pay_are_named():
+    found = on(2, 1, ALONE, LARGE)
+    seconds = lambda nodes: on(nodes, 1, ALONE, LARGE).round_s
+    enough = found.enough_nodes
+    assert seconds(enough // 2) / seconds(enough) > 1.25 > seconds(enough) / seconds(2 * enough)
+    assert any(f"More than {enough} nodes do not pay" in note for note in found.notes)
+    assert on(1, 1, head=None).enough_nodes is None
+
+
+def test_what_travels_once_or_only_for_an_evaluation_is_measured():
+    size = 4 * (64 * 16 + 16 + 16 * 10 + 10)
+    aligned = quick(digits(rule=rs.rules.FedGA(beta=0.1))).round
+    assert (aligned.sent_bytes, aligned.repeated_bytes) == (3 * size, size)
+    ring = quick(digits(rule=RING, cohort=None)).round
+    assert (ring.sum_bytes, ring.held_bytes) == (0, size)
+
+
+def test_rows_between_the_actors_of_a_node_need_no_network():
+    kept = replace(LARGE, memory=replace(FACTS.memory, row=MODEL))
+    sampled = ALONE.replaced(cohort=0.5)
+    assert on(1, 4, sampled, kept).round.node_up_bytes == on(1, 4, sampled, LARGE).round.node_up_bytes
+    more = on(2, 4, sampled, kept).round.node_up_bytes - on(2, 4, sampled, LARGE).round.node_up_bytes
+    assert more == pytest.approx(
+        50 * MODEL / 2 / 2
+    )  # half of the rows change their node, half of those each way
+
+
+def test_a_median_of_large_models_does_not_gather_them():
+    rows = replace(LARGE, round=replace(LARGE.round, sum_bytes=0, client_bytes=MODEL))
+    by = lambda aggregator: on(8, 1, ALONE.replaced(rule=rs.rules.Robust(aggregator)), rows, clients=200)
+    assert not by(rs.aggregators.Median()).full
+    assert by(rs.aggregators.Median()).round.up_bytes == pytest.approx(MODEL)
+    assert "memory for rows in one place" in by(rs.aggregators.Krum(1)).full
