@@ -11,6 +11,7 @@ import torch
 
 from raysim.core.machine.torch_internals import DeviceContext, count_modes, mode_at, pop_mode, push_mode
 
+_HALF = {"cpu": torch.bfloat16, "cuda": torch.float16}  # what autocast takes in a new thread
 _LOCK = threading.Lock()
 _BEFORE: list[torch.dtype] = []
 """The default dtype at the start of each running experiment; the first is the caller's."""
@@ -18,7 +19,7 @@ _BEFORE: list[torch.dtype] = []
 
 @contextlib.contextmanager
 def torch_defaults() -> Iterator[None]:
-    """Within this context new tensors are float32 and on the CPU by default, and gradients can be computed."""
+    """Within this context new tensors are float32 and on the CPU by default, with gradients and without autocast."""
     with _LOCK:
         _BEFORE.append(torch.get_default_dtype())
         torch.set_default_dtype(torch.float32)
@@ -27,11 +28,44 @@ def torch_defaults() -> Iterator[None]:
         with (
             torch.inference_mode(False) if inference else contextlib.nullcontext(),
             _without_default_device(),
+            _without_autocast(),
         ):
             yield
     finally:
         with _LOCK:  # the last experiment to end restores the caller's default, in whatever order threads end
             torch.set_default_dtype(_BEFORE.pop())
+
+
+@contextlib.contextmanager
+def _without_autocast() -> Iterator[None]:
+    """Leave this thread's ``torch.autocast`` blocks for a while.
+
+    Another block with ``enabled=False`` would not do. Torch keeps the 16-bit copies of weights until the outermost
+    block ends, so a block within the run would compute all steps with the first weights.
+    """
+    depth = torch.autocast_increment_nesting() - 1
+    torch.autocast_decrement_nesting()
+    before = {kind: (torch.is_autocast_enabled(kind), torch.get_autocast_dtype(kind)) for kind in _HALF}
+    defaults = {kind: (False, dtype) for kind, dtype in _HALF.items()}
+    if not depth and before == defaults:
+        yield
+        return
+    _set_autocast(defaults)
+    for _ in range(depth):
+        torch.autocast_decrement_nesting()
+    try:
+        yield
+    finally:
+        for _ in range(depth):
+            torch.autocast_increment_nesting()
+        _set_autocast(before)
+
+
+def _set_autocast(settings: dict[str, tuple[bool, torch.dtype]]) -> None:
+    for kind, (is_enabled, dtype) in settings.items():
+        torch.set_autocast_enabled(kind, is_enabled)
+        torch.set_autocast_dtype(kind, dtype)
+    torch.clear_autocast_cache()
 
 
 @contextlib.contextmanager

@@ -113,7 +113,6 @@ def _torch_settings() -> dict[str, Any]:
     return {
         "torch.backends.mkldnn.enabled": torch.backends.mkldnn.enabled,
         "torch's anomaly detection": torch.is_anomaly_enabled(),
-        "torch's autocast": torch.is_autocast_enabled("cpu"),
         "torch's flushing of denormal numbers": sys.float_info.min / 2 == 0,
     }
 
