@@ -128,8 +128,12 @@ class Arrivals(Ledger):
 
     # ---- training --------------------------------------------------------------------------------------------
 
+    @property
+    def _is_read(self) -> bool:
+        return bool(self._exchanges) or self._row_P is not None
+
     def _warn_if_read(self) -> None:
-        if self._exchanges or self._row_P is not None:
+        if self._is_read:
             warnings.warn(
                 "This rule calls Arrivals.sum or Arrivals.each twice in a round, so its clients train and send twice. "
                 "Call Arrivals.each once, and combine its rows.",
@@ -226,6 +230,10 @@ class Arrivals(Ledger):
 
     def settled(self, server: Server) -> Server:
         """The server after the round, with the state of channel, clock and all clients that are still working."""
+        if (
+            not self._is_read
+        ):  # the clients have trained and sent their results, although the rule ignores them
+            self.sum(0.0)
         version = self.round + 1
         next_P = server.x_P if self._answer is None else self._answer
         tasks = self.flight.end(version, next_P)

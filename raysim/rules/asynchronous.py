@@ -49,11 +49,14 @@ class Asynchronous(Rule):
         return None
 
     def work(self, cohort: Cohort, starts: Table, *, weight_C: Tensor | None = None) -> Tensor:
-        """Client function: return each client's update to the model that it received, [C, P]."""
+        """Client function: return each client's update to the model that it received, [C, P].
+
+        An override may leave out ``weight_C``. One that has it must return the weighted sum [P] if it is given.
+        """
         return local_update(cohort, starts, weight_C=weight_C)
 
     def arrive(self, arrivals: Arrivals, server: Server) -> Server:
-        """Return the server after an update with these clients' results."""
+        """Return the server after an update with these clients' results. Results that it does not read are lost."""
         raise NotImplementedError
 
     def round(self, clients: Arrivals, server: Server) -> Server:  # type: ignore[override]  # see ``waits``

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import functools
 import re
 import shutil
@@ -10,6 +11,7 @@ import warnings
 import weakref
 from collections.abc import Iterator
 from pathlib import Path
+from types import MethodType
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -91,6 +93,7 @@ def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> 
         *(wrong_in_format_5(ready) if format < 6 else ()),
         *(wrong_in_format_6(ready) if format < 7 else ()),
         *(wrong_in_format_7(ready.simulation, ready.network.statistics > 0) if format < 8 else ()),
+        *(wrong_in_format_8(ready.simulation.rule) if format < 9 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -116,6 +119,14 @@ def wrong_in_format_5(ready: Prepared) -> Iterator[str]:
     yield from wrong_own_code_in_format_5(ready)
     yield from wrong_matches_in_format_5(ready)
     yield from wrong_rules_in_format_5(ready)
+
+
+def wrong_in_format_8(rule: Rule) -> Iterator[str]:
+    """Yield what the releases up to format 8 got wrong. Only an ``arrive`` that branches can ignore some results."""
+    arrive = getattr(rule, "arrive", None)
+    is_own = isinstance(arrive, MethodType) and not arrive.__module__.startswith("raysim.")
+    if is_own and any("_IF_" in each.opname for each in dis.get_instructions(arrive)):
+        yield "results that the rule left unread, if any, were not counted, and could reach it in a later round"
 
 
 def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:
