@@ -11,6 +11,7 @@ Large arrays go through Ray's object store (``between_nodes.py``), which brings 
 from __future__ import annotations
 
 import contextlib
+import importlib
 import io
 import math
 import mmap
@@ -19,12 +20,14 @@ import pickle
 import pkgutil
 import secrets
 import socket
+import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import MISSING, dataclass, replace
 from multiprocessing import AuthenticationError
 from multiprocessing.connection import Client, Listener
+from types import ModuleType
 from typing import Any
 
 import numpy as np
@@ -420,8 +423,17 @@ def pickle_value(value: Any) -> bytes:
 
 # ---- experiments that use the user's modules ---
 
+
+def _reduce_module(module: ModuleType) -> tuple[Any, ...]:
+    return importlib.import_module, (module.__name__,)
+
+
 # torch would drop the hooks on parameters' gradients. Parameters without any are pickled as before.
 ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.reduce_parameter  # type: ignore[index]
+# Many modules of torch.backends are of their own classes, which cloudpickle does not know as modules.
+for _name, _module in list(sys.modules.items()):
+    if _name.startswith("torch.backends") and type(_module) is not ModuleType:
+        ray.cloudpickle.CloudPickler.dispatch_table[type(_module)] = _reduce_module  # type: ignore[index]
 loader_workers.serve_ray_worker()  # every process that receives an experiment imports this module
 
 

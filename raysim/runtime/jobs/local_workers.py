@@ -34,10 +34,11 @@ from raysim.runtime.snapshot import ending, snapshot
 _ONE_THREAD = dict.fromkeys(("OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "VECLIB_MAXIMUM_THREADS"), "1")
 """BLAS would otherwise start a thread for each core in each process."""
 _PROGRAM = f"""
-import signal, sys
+import sys
+sys.path[:] = sys.argv[4:]
+import signal
 for number in {list(map(int, ENDING_SIGNALS))}:
     signal.signal(number, lambda *_: None)
-sys.path[:] = sys.argv[4:]
 from raysim.core.machine.imports import preload
 preload({__name__!r}, "raysim.runtime.jobs.folder_runs")
 from {__name__} import serve_calls

@@ -42,6 +42,8 @@ _OF_MACHINE = re.compile(
     r"(RAY|CUDA|SLURM|OMP_|MKL_|LD_|PYTHON|TUNE_).*|PATH|HOME|USER|PWD|HOSTNAME|TMPDIR|_"
 )
 """Environment variables that every process has for itself."""
+_OF_CLOUDS = re.compile(r"(AWS|AZURE|GOOGLE|GCP|GCS|CLOUDSDK|FSSPEC)_.*")
+"""Those that may hold the keys to a cloud. They are never sent; workers on this machine inherit them."""
 
 
 class Snapshot:
@@ -142,7 +144,7 @@ def taken(root: object, is_single: bool = False) -> Iterator[Snapshot]:
     if is_single and outer and snapshot.sources.used <= outer.snapshot.sources.words:
         yield outer.snapshot
         return
-    named = snapshot.sources.words & os.environ.keys()
+    named = {name for name in snapshot.sources.words & os.environ.keys() if not _OF_CLOUDS.fullmatch(name)}
     snapshot.environment = {name: os.environ[name] for name in named if not _OF_MACHINE.fullmatch(name)}
     job = _Job(snapshot)
     with job.held as held:
