@@ -190,6 +190,7 @@ STARTS = {
     "ByGroup": {},
     "Dirichlet": {"clients": 6, "alpha": 0.5, "min_examples": 8},
     "LabelShards": {"clients": 6},
+    "Shared": {"clients": 6},
     "Sizes": {"clients": 6},
     "SortedMix": {"clients": 6},
     "CharGRU": {"hidden": 8},

@@ -32,6 +32,7 @@ TRIED_ELSEWHERE = {
     "Simulation.checkpoint_seconds": "depends on the wall clock; see tests/runtime/folder/test_timed_checkpoints.py",
     "Public.[xy]": "are the user's own; tests/data/test_public.py has these",
     "Loaders.*": "need a training function; tests/data/test_loaders.py has these",
+    "Shared.independent": "changes the batches, not the split; tests/data/test_shared.py has it",
     "DenseNet121.*": "is built as DenseNet is, and takes seconds",
     "Simulation.data Simulation.model Simulation.local Simulation.rule": "their own fields are changed instead",
 }
