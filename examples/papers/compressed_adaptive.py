@@ -111,4 +111,5 @@ paper = Paper.of_studies(
         ),
     ),
     draws=draw,
+    seeds=3,
 )
