@@ -11,7 +11,9 @@ search's constants, its scale of 0.3 and the rivals' learning rates are our choi
 200 epochs, in batches of 64, and send 1 % of each layer. In the distributed form, four workers each search on a
 quarter of the batch, and the server averages. Ratios for one worker are geometric means over its two tasks.
 
-Result: To come.
+Result: On the ResNet the accepted step first shrinks, and grows again as the data are fitted. The search then beats a
+learning rate of 0.1 on two of three seeds with one worker, and on none with four; seeds differ too much for a verdict.
+On the DenseNet it does not reach the fit that the theory assumes. A tuned learning rate ends far lower on all tasks.
 """
 
 from pathlib import Path
