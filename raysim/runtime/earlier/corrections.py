@@ -124,8 +124,9 @@ def wrong_in_format_5(ready: Prepared) -> Iterator[str]:
 def wrong_in_format_8(rule: Rule) -> Iterator[str]:
     """Yield what the releases up to format 8 got wrong. Only an ``arrive`` that branches can ignore some results."""
     arrive = getattr(rule, "arrive", None)
-    is_own = isinstance(arrive, MethodType) and not arrive.__module__.startswith("raysim.")
-    if is_own and any("_IF_" in each.opname for each in dis.get_instructions(arrive)):
+    if not isinstance(arrive, MethodType) or arrive.__module__.startswith("raysim."):
+        return
+    if any("_IF_" in each.opname for each in dis.get_instructions(arrive)):
         yield "results that the rule left unread, if any, were not counted, and could reach it in a later round"
 
 
