@@ -58,7 +58,7 @@ FIELDS = {
 
 def parameters_of(node: Any) -> Any:
     """Return the ``RayParams`` with which a ``Node`` starts its processes."""
-    return node._ray_params
+    return vars(node)["_ray_params"]
 
 
 def settings_of_pbt(scheduler: Any) -> tuple[float, float, float, tuple[float, float]]:

@@ -21,7 +21,8 @@ from raysim.core.interfaces import Dataset, Partition
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, DataError
 from raysim.core.server import Server
-from raysim.data.partitions import IID, Shared
+from raysim.data.partitions import IID
+from raysim.data.partitions.shared import find_shared
 from raysim.engine.machine import global_generators
 from raysim.engine.machine.gpu_choice import training_flops
 from raysim.engine.machine.threads import threads
@@ -91,7 +92,8 @@ def shrink(sim: Simulation, level: int, device: str = "cpu") -> Simulation:
         changes["cohort"] = None if has_all else 0.7
     if level < 3:
         # Some laws renumber or repeat the examples of each client, who must own them for that.
-        partition = IID(sim.partition.clients) if isinstance(sim.partition, Shared) else sim.partition
+        shared = find_shared(sim.partition)
+        partition = IID(shared.clients) if shared and shared is sim.partition else sim.partition
         changes["partition"] = FewExamples(partition, has_all_clients=level == 2)
     form = "auto" if sim.execution.form in ("compiled", "fastest", "fused") else sim.execution.form
     return sim.replaced(
