@@ -264,7 +264,7 @@ class ClientActor:
             transfer = self.link.post(
                 {rank: self.call(method, *each) for rank, each in calls.items()}, sources
             )
-        except Exception as error:  # nobody reads this call's result, and other nodes wait for these rows
+        except Exception as error:  # this call's result is never read, and other nodes wait for these rows
             self.link.close()
             transfer = Future()
             transfer.set_exception(error)
