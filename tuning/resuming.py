@@ -20,6 +20,7 @@ from raysim.stored.digests import Digests
 from raysim.stored.identity import CodeChange, DataChange, ExperimentRecord
 from raysim.study.variants import StaleRuns
 from raysim.user_code.fingerprint import but_for_module_names
+from raysim.user_code.record_text import describe_changes
 
 from . import spaces
 from .definition import SweepDefinition
@@ -172,7 +173,7 @@ def _require_same(changes: list[spec.Difference], stored: StoredSweep) -> str:
         elif isinstance(change, CodeChange):
             raise StaleRuns(
                 f"The code of {change.path}, or something that it uses, has changed since the sweep in {folder} "
-                "started.",
+                f"started{describe_changes(str(change.was), change.now)}.",
                 "Restore it, or choose another --folder.",
             )
         else:
@@ -189,7 +190,7 @@ def _require_same_pbt(
     """Refuse any change of a sweep whose trials continue from each other's models."""
     for run in () if changes else runs:
         record = records.of_run(run)
-        if run.record and record and key_of(run) != record.key:
+        if run.record and record and key_of(run) not in record.keys:
             changes = changes or _describe_difference(
                 run, records.definition.initial_points[run.trial], records
             )
@@ -229,8 +230,9 @@ def _numbers_by_key(
     def find_others() -> list[Run]:
         current = Records(records.definition, records.digests.with_new_prints()) if numbers else records
         for number, record in enumerate(map(current.of_point, points)):
-            if record is not None and number not in numbers.setdefault(record.key, []):
-                numbers[record.key].append(number)
+            for key in record.keys if record else ():
+                if number not in numbers.setdefault(key, []):
+                    numbers[key].append(number)
         return [run for run in runs if run.record and key_of(run) not in numbers]
 
     experiments = search.definition.known_experiments(search.points)

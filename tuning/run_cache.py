@@ -41,6 +41,7 @@ from raysim.stored.effects import NO_NUMBER, with_defaults
 from raysim.stored.manifest import FORMAT, file_digest
 from raysim.stored.moved_files import with_moved_paths
 from raysim.user_code.header import without_folders
+from raysim.user_code.record_text import without_accepted, without_uses
 
 from .earlier.released_fields import OF_FORMAT_1, OF_FORMAT_2, written_then
 from .earlier.runs import EarlierRuns
@@ -251,10 +252,12 @@ class RunCache:
             files = [file for files in kept.values() for file in files]
             self._others = _read_again(files, self.folder or "")
             self._unread = len(files) > sum(map(len, self._others.values()))
-        fewer = _without_lines(text, _SINCE_FORMAT_6)
-        texts = dict.fromkeys((text, fewer, _with_paths(fewer, simulation)))
+        fewer = _without_lines(without_uses(text), _SINCE_FORMAT_6)
+        texts = dict.fromkeys(
+            (without_accepted(text), without_uses(text), fewer, _with_paths(fewer, simulation))
+        )
         others = [file for each in texts for file in (self._others or {}).get(each, [])]
-        for file in [*kept.get(_name(text), []), *others]:
+        for file in [*kept.get(_name(text), []), *kept.get(_name(without_uses(text)), []), *others]:
             if (table := self._read_cached(file, simulation)) is not None:
                 return table
         if not self._unread:
@@ -281,7 +284,7 @@ class RunCache:
     def _earlier_names(self, simulation: Simulation) -> Iterator[str]:
         """Names that formats 1 and 2 gave to an experiment's file."""
         plain = simulation.replaced(name="", placement=Placement())
-        code = without_folders(origin.own_code(plain))
+        code = without_uses(without_folders(origin.own_code(plain)))
         then = spec.write_yaml(written_then(plain, OF_FORMAT_2))
         yield _name(f"raysim 0.1.0\n{code}{then}{self._digest_lines(simulation, IN_DATA_LINE)}")
         plain = plain.replaced(placement=Placement(threads=1))
@@ -356,7 +359,7 @@ def _read_again(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
                 simulation = with_defaults(Simulation.from_yaml(text), NO_NUMBER)
                 again = "".join(code) + spec.dump(_without_paths(simulation)) + "".join(comments[len(code) :])
                 key = again if OWNERS in again else _with_paths(again, with_moved_paths(simulation, folder))
-                by_text.setdefault(key, []).append(file)
+                by_text.setdefault(without_accepted(key), []).append(file)
     return by_text
 
 

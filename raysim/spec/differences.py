@@ -11,7 +11,9 @@ from raysim.core.callable_parts import Called
 from raysim.core.plugin import Plugin, fields_of, rebuilt_by_name, shown
 from raysim.files.file_paths import absolute, with_moved_paths
 from raysim.spec.writing import name_of, own_parts
-from raysim.user_code.fingerprint import but_for_module_names, fingerprint, same_prints
+from raysim.user_code.fingerprint import but_for_module_names, fingerprint
+from raysim.user_code.record import record_of
+from raysim.user_code.record_text import changed_names, describe_changes, same_prints, without_uses
 
 
 class Difference(NamedTuple):
@@ -29,6 +31,14 @@ class Difference(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.path} was {_brief(self.was)}, and is {_brief(self.now)} now"
+
+
+class CodeChange(Difference):
+    """The user's code of a part differs; ``was`` and ``now`` are its records."""
+
+    def __str__(self) -> str:
+        names = describe_changes(self.was, self.now)
+        return f"the code of {self.path}, or something that it uses, has changed{names}"
 
 
 def changes_since(record: Plugin | dict[str, Any] | None, simulation: Plugin) -> list[Difference]:
@@ -70,7 +80,17 @@ def differences(was: Any, now: Any, path: str = "") -> Iterator[Difference]:
         for i, (old, new) in enumerate(zip(was, now, strict=True)):
             yield from differences(old, new, f"{path}.{i}")
     elif is_count_for_share(path, was, now) or not _same(was, now):
-        yield Difference(path, was, now)
+        yield _find_code_change(was, now, path) or Difference(path, was, now)
+
+
+def _find_code_change(was: Any, now: Any, path: str) -> CodeChange | None:
+    """Return the difference if both are a function, class or object of the same name."""
+    recorded = was.get("name") if isinstance(was, dict) else was
+    if not isinstance(recorded, str):
+        return None
+    current = record_of(type(now).thing if isinstance(now, Called) else now)
+    is_edited = recorded.partition(" code:")[0] == current.partition(" code:")[0]
+    return CodeChange(path, recorded, current) if is_edited and changed_names(recorded, current) else None
 
 
 def is_count_for_share(path: str, was: Any, now: Any) -> bool:
@@ -94,7 +114,7 @@ def _recorded_fields(was: Any, now: Plugin) -> dict[str, Any] | None:
     was = dict(was)
     name = str(was.pop("name", type(now).__name__))
     if isinstance(now, Called):
-        return was if same_prints(name, fingerprint(type(now).thing)) else None
+        return was if same_prints(name, record_of(type(now).thing)) else None
     return was if name in (type(now).__name__, name_of(type(now))) else None
 
 
@@ -104,7 +124,7 @@ def _same(was: Any, now: Any) -> bool:
     if now is None or isinstance(now, (bool, int, float, str, dict)):
         both_nan = isinstance(was, float) and isinstance(now, float) and math.isnan(was) and math.isnan(now)
         return both_nan or (isinstance(was, bool) == isinstance(now, bool) and was == now)
-    return same_prints(was if isinstance(was, str) else fingerprint(was), fingerprint(now))
+    return same_prints(was if isinstance(was, str) else record_of(was), record_of(now))
 
 
 def _brief(value: Any) -> str:
@@ -112,6 +132,7 @@ def _brief(value: Any) -> str:
     if isinstance(value, Plugin):
         return name_of(type(value))
     if isinstance(value, dict) and "name" in value:
-        return str(value["name"])
+        return without_uses(str(value["name"]))
+    value = without_uses(value) if isinstance(value, str) else value
     plain = value is None or isinstance(value, (bool, int, float, str, tuple, list, dict))
     return shown(value) if plain else fingerprint(value)

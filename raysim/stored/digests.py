@@ -20,6 +20,7 @@ from raysim.simulation import Simulation
 from raysim.stored import origin
 from raysim.stored.manifest import file_digest
 from raysim.user_code.fingerprint import fingerprint
+from raysim.user_code.record import record_of
 
 READ_BY = {
     "data": "data",
@@ -47,9 +48,9 @@ class Digests:
         return other
 
     def fingerprint(self, value: Any) -> str:
-        """Return the fingerprint of an array, a network, code or any other value."""
+        """Return the fingerprint of an array, a network or any other value; of code, its whole record."""
         if id(value) not in self._prints:
-            self._prints[id(value)] = value, fingerprint(value)
+            self._prints[id(value)] = value, record_of(value)
         return self._prints[id(value)][1]
 
     def of_inputs(self, simulation: Simulation) -> dict[str, str]:
@@ -80,7 +81,7 @@ def _of_data(data: Data) -> dict[str, str]:
         return {"data": files.examples, "owners": files.owners}
     if isinstance(data, (Loaders, TorchDataset)):
         given = [getattr(data, name) for name in field_types(type(data))]
-        return {"own data": _join_digests(map(Digests().fingerprint, _inner_sets(given)))}
+        return {"own data": _join_digests(map(fingerprint, _inner_sets(given)))}
     if type(data).__module__.partition(".")[0] == "raysim":
         return {}
     # The user's code may read files that no field names.

@@ -20,24 +20,19 @@ from raysim.core.plugin import Opaque, Plugin, field_types, rebuilt_by_name, sho
 from raysim.data.loaders import Loaders
 from raysim.files import file_paths
 from raysim.simulation import Simulation
-from raysim.spec.differences import Difference, is_count_for_share
+from raysim.spec.differences import CodeChange, Difference, is_count_for_share
 from raysim.stored import origin
 from raysim.stored.digests import READ_BY, Digests
 from raysim.stored.effects import NO_NUMBER, Effect, fields_without, has_effect
 from raysim.stored.moved_files import is_there, only_opening
-from raysim.user_code.fingerprint import but_for_module_names, fingerprint, same_prints
+from raysim.user_code.fingerprint import but_for_module_names
 from raysim.user_code.header import missing_parts, recorded_code
+from raysim.user_code.record import record_of
+from raysim.user_code.record_text import same_prints, without_accepted, without_uses
 
 DIGESTED = "(by its digest)"
 """Recorded in place of the path of a file whose content is recorded."""
 _LONGEST = 64  # entries of a list that are recorded one by one
-
-
-class CodeChange(Difference):
-    """The user's code of a part differs."""
-
-    def __str__(self) -> str:
-        return f"the code of {self.path}, or something that it uses, has changed"
 
 
 class DataChange(Difference):
@@ -111,7 +106,12 @@ class ExperimentRecord:
     @functools.cached_property
     def key(self) -> str:
         """A text that is equal for two records from ``of`` if and only if they are of the same experiment."""
-        return json.dumps(self.to_json(), sort_keys=True)
+        return without_accepted(json.dumps(self.to_json(), sort_keys=True))
+
+    @functools.cached_property
+    def keys(self) -> tuple[str, ...]:
+        """The keys that stored records of the same experiment may have: up to format 8 they said less of code."""
+        return tuple(dict.fromkeys((self.key, without_uses(json.dumps(self.to_json(), sort_keys=True)))))
 
     def differences(
         self, simulation: Simulation, ignore: Effect = NO_NUMBER, digests: Digests | None = None
@@ -136,7 +136,7 @@ class ExperimentRecord:
         yield from spec.changes_since(self.fields, simulation)
         for part in spec.own_parts(simulation):
             was = self.code.get(part.where)
-            if was is not None and not same_prints(was, now := fingerprint(part.thing)):
+            if was is not None and not same_prints(was, now := record_of(part.thing)):
                 yield CodeChange(part.where, was, now)
 
     def _data_changes(self, simulation: Simulation, digests: Digests | None) -> Iterator[Difference]:
@@ -247,9 +247,8 @@ def _described_changes(was: Any, now: Any, path: str) -> Iterator[Difference]:
         for name in was:
             if not name.startswith("code "):
                 yield from _described_changes(was[name], now.get(name), f"{path}.{name}" if path else name)
-            elif (
-                now.get(name, was[name]) != was[name]
-            ):  # else it is of another version of Python, or of raysim
+            # Another version of Python, or of raysim, has recorded its code under another name.
+            elif name in now and not same_prints(was[name], now[name]):
                 yield CodeChange(path, was[name], now[name])
     elif isinstance(was, list) and isinstance(now, list) and len(was) == len(now):
         for i, pair in enumerate(zip(was, now, strict=True)):

@@ -64,6 +64,7 @@ from raysim.stored.moved_files import with_moved_code, with_moved_paths
 from raysim.user_code.fingerprint import fingerprint, module_of
 from raysim.user_code.header import code_lines
 from raysim.user_code.import_paths import folder_of, is_own, path_of
+from raysim.user_code.record import record_of
 
 READERS = ("data", "devices", "evaluation", "public")
 """Fields whose files are recorded by digests."""
@@ -127,7 +128,7 @@ def experiment_text(simulation: Simulation) -> str:
 def own_code(simulation: Simulation) -> str:
     """Return comments on the user's own code that an experiment names: its fingerprints and folders."""
     parts = [part for part in spec.own_parts(simulation) if part.path and is_own(part.thing.__module__)]
-    fingerprints = {part.where: fingerprint(part.thing) for part in parts}
+    fingerprints = {part.where: record_of(part.thing) for part in parts}
     folders = {folder for part in parts if (folder := folder_of(part.thing))}
     if SUBMITTED in os.environ:  # the next attempt must import from its own upload
         folders.discard(os.getcwd())
@@ -168,12 +169,12 @@ def comparable_yaml(value: Any) -> str:
 def _with_fingerprints(value: Any, hint: Any) -> Any:
     """Return a value as plain data, with a fingerprint in place of each object that YAML cannot hold."""
     if Opaque in getattr(hint, "__metadata__", ()) and value is not None:
-        return fingerprint(value)
+        return record_of(value)
     if isinstance(value, Plugin) and not rebuilt_by_name(value):
-        return fingerprint(value)
+        return record_of(value)
     if isinstance(value, Plugin):
         hints = field_types(type(value))
-        name = fingerprint(type(value).thing) if isinstance(value, Called) else type(value).__name__
+        name = record_of(type(value).thing) if isinstance(value, Called) else type(value).__name__
         if isinstance(value, Loaders):  # the fingerprint of a DataLoader leaves out torch's own data sets
             name += f" {of_loaders(value)}"
         return {"name": name} | {n: _with_fingerprints(getattr(value, n), h) for n, h in hints.items()}
@@ -181,7 +182,7 @@ def _with_fingerprints(value: Any, hint: Any) -> Any:
         return [_with_fingerprints(part, Plugin) for part in value]
     if isinstance(value, dict):
         return {str(key): _with_fingerprints(part, Plugin) for key, part in value.items()}
-    return value if value is None or isinstance(value, (bool, int, float, str)) else fingerprint(value)
+    return value if value is None or isinstance(value, (bool, int, float, str)) else record_of(value)
 
 
 def parse_experiment(text: str, place: Any) -> Simulation:
@@ -258,6 +259,11 @@ def _describe_opaque(value: Any, digested: bool) -> Any:
     """Describe an object that YAML cannot hold by its import path, if it has one, and its code's fingerprint."""
     if names := names_of(value):  # digests of the data leave them out
         return {"class": HIDDEN, "names": fingerprint(names)}
+    if digested and isinstance(value, nn.Module):  # its outputs do not show what it does only in training
+        kinds = tuple(
+            dict.fromkeys(type(layer) for layer in value.modules() if is_own(type(layer).__module__))
+        )
+        return {"class": HIDDEN, **_code(kinds)} if kinds else HIDDEN
     path = _path(value)
     return HIDDEN if path is None and digested else {"class": path or HIDDEN, **_code(value)}
 
@@ -273,10 +279,10 @@ def _path(value: Any) -> str | None:
 
 def _code(thing: Any) -> dict[str, str]:
     """Return a fingerprint of a user's own class or function."""
-    if thing.__module__.partition(".")[0] == "raysim":
+    if getattr(thing, "__module__", "").partition(".")[0] == "raysim":
         return {}
     python = f"Python {sys.version_info.major}.{sys.version_info.minor}"  # each compiles to other bytecode
-    return {f"{CODE} ({python})": fingerprint(thing)}
+    return {f"{CODE} ({python})": record_of(thing)}
 
 
 def has_code(recorded: Any) -> bool:

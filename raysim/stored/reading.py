@@ -45,7 +45,11 @@ def read_status(place: Path | str) -> dict[str, Any]:
     if text is None:
         missing = not storage.is_url(place) and not Path(place).exists()
         why = "it does not exist" if missing else "it has no run.json"
-        raise ConfigError(f"{place} is not a run's folder: {why}.{_runs_nearby(place)}")
+        is_file = str(place).endswith((".yaml", ".yml"))
+        advice = (
+            " Give the folder that its run printed, such as runs/NAME-1." if is_file else _runs_nearby(place)
+        )
+        raise ConfigError(f"{place} is not a run's folder: {why}.{advice}")
     try:
         return manifest.parse_status(text)
     except Damaged as error:

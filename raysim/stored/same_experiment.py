@@ -24,6 +24,7 @@ from raysim.stored.identity import ExperimentRecord, ManifestRecord
 from raysim.stored.manifest import Origin
 from raysim.stored.moved_files import only_opening
 from raysim.user_code.header import missing_parts
+from raysim.user_code.record_text import only_fingerprints
 
 
 def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
@@ -63,6 +64,7 @@ def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
     return wanted
 
 
+@only_fingerprints()  # stored results stay true, so their reader need not have the run's environment
 def recorded_simulation(
     place: Path | str, simulation: Simulation | None, network: nn.Module | None
 ) -> Simulation | None:

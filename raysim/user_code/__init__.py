@@ -1,6 +1,12 @@
 """The user's own functions and classes in an experiment.
 
-``import_paths.py`` imports them, ``core/callable_parts.py`` calls them with the fields of a file, and
-``fingerprint.py`` digests them. ``header.py`` records the digests in a stored experiment, so that changed code is not
-resumed. ``sources.py`` keeps their text for a job, and ``errors.py`` shortens their tracebacks.
+``import_paths.py`` imports them, and ``core/callable_parts.py`` calls them with the fields of a file. ``traversal.py``
+finds all that they can reach, for these purposes:
+
+record.py            digests it, so that runs of changed code are neither reused nor resumed
+sources.py           keeps the text of its modules for a job
+saved_variables.py   undoes what a trial of the code has changed
+as_built.py          undoes what a run has left in the attributes of a part
+
+``header.py`` writes the records into a stored experiment, and ``errors.py`` shortens tracebacks.
 """

@@ -1,9 +1,9 @@
 """Digests of what no file can hold: arrays, networks, and the user's own code.
 
 ``fingerprint`` returns a few words and a digest, such as ``float32[60, 6] 1f0c9a...`` or ``mine.net code:77b2e0...``.
-A digest of code covers what the code does and all that it uses: values, arrays, networks, functions and classes of
-the user's own. Code of Python, raysim and installed packages counts by name, so that updating a package changes
-nothing.
+This is a stored format, so what it covers is fixed: a function's code, its closure, and the global variables that it
+names. ``record.py`` adds all else that the code can reach. Code of Python, raysim and installed packages counts by
+name, so that updating a package changes nothing.
 
 Functions are digested by their byte code, constants and names, because that is the code that runs. Source text would
 let changed code resume: it is read from the file, which may have been edited since the import, and two lambdas on one
@@ -18,7 +18,6 @@ import dis
 import functools
 import hashlib
 import itertools
-import re
 import sys
 import types
 import weakref
@@ -33,7 +32,9 @@ import torch
 
 from raysim import old_names
 from raysim.core.named import Named
+from raysim.user_code.bytecode import codes_in
 from raysim.user_code.import_paths import is_own
+from raysim.user_code.record_text import same_prints as same_prints
 
 T = TypeVar("T")
 
@@ -60,26 +61,18 @@ _FIRST_HOMES = {
 _NAMES: ContextVar[Mapping[str, str]] = ContextVar("names", default=MappingProxyType({}))
 _OF_ARRAYS: ContextVar[dict[int, tuple[Any, str]] | None] = ContextVar("of arrays", default=None)
 _GIVEN: ContextVar[tuple[tuple[Any, str], ...]] = ContextVar("given", default=())
+_WITH_ANNOTATIONS: ContextVar[bool] = ContextVar("with annotations", default=False)
+"""Up to format 8, a digest on Python 3.14 covered ``__annotate_func__``, and through it the line of its class."""
 
 
-@contextlib.contextmanager
-def hash_arrays_once() -> Iterator[None]:
+def hash_arrays_once() -> contextlib.AbstractContextManager[None]:
     """Within the context an array keeps its first fingerprint, as the runs of a job keep their first examples."""
-    token = _OF_ARRAYS.set({})
-    try:
-        yield
-    finally:
-        _OF_ARRAYS.reset(token)
+    return _set_variable(_OF_ARRAYS, {})
 
 
-@contextlib.contextmanager
-def use_fingerprints(given: Iterable[tuple[Any, str]]) -> Iterator[None]:
-    """Within the context each of these objects has the fingerprint beside it, which another process has computed."""
-    token = _GIVEN.set(tuple(given))
-    try:
-        yield
-    finally:
-        _GIVEN.reset(token)
+def use_fingerprints(given: Iterable[tuple[Any, str]]) -> contextlib.AbstractContextManager[None]:
+    """Within the context each of these objects has the record beside it, which another process has computed."""
+    return _set_variable(_GIVEN, tuple(given))
 
 
 def fingerprint(value: Any) -> str:
@@ -97,25 +90,12 @@ def fingerprint(value: Any) -> str:
     known = _OF_ARRAYS.get()
     if known and id(value) in known and known[id(value)][0]() is value:
         return known[id(value)][1]
-    hasher = _Hasher()
+    hasher = Hasher()
     hasher.add(value)
     text = f"{_description(value)} {'code:' if hasher.code else ''}{hasher.digest.hexdigest()[:16]}"
     if known is not None and type(value) is np.ndarray:
         known[id(value)] = weakref.ref(value), text
     return text
-
-
-def same_prints(recorded: str, current: str) -> bool:
-    """Return whether a recorded text with fingerprints agrees with a new one.
-
-    Early releases covered less of a function and wrote ``mine.net 77b2e0...`` without ``code:``. Their digests are
-    not compared. Nor did they record the names of clients.
-    """
-    recorded, current = " ".join(recorded.split()), " ".join(current.split())
-    if " names:" not in recorded:
-        current = re.sub(" names:[0-9a-f]{16}", "", current)
-    earlier = re.sub("code:[0-9a-f]{16}", "[0-9a-f]{16}", re.escape(current))
-    return recorded == current or re.fullmatch(earlier, recorded) is not None
 
 
 def _description(value: Any) -> str:
@@ -133,7 +113,11 @@ def _description(value: Any) -> str:
 
 def module_of(thing: Any) -> str:
     """Return the name of the module that defines a function or class; for raysim's, as in stored digests."""
-    module = thing.__module__
+    return module_name(thing.__module__)
+
+
+def module_name(module: str) -> str:
+    """Return the name that digests have for a module."""
     return _NAMES.get().get(module, module and old_names.released_module(module))
 
 
@@ -156,25 +140,28 @@ def but_for_module_names(compare: Callable[[], list[T]], things: Iterable[Any]) 
     modules = {getattr(thing, "__module__", None) or "" for thing in things}
     script = Path(getattr(sys.modules["__main__"], "__file__", None) or "__main__").stem
     for module in sorted(filter(is_own, modules)) if differences else ():
-        with _rename_modules({module: "__main__"} if module != "__main__" else {module: script}):
+        with _set_variable(_NAMES, {module: "__main__"} if module != "__main__" else {module: script}):
+            differences = min(differences, compare(), key=len)
+    if differences and sys.version_info >= (3, 14):
+        with _set_variable(_WITH_ANNOTATIONS, True):
             differences = min(differences, compare(), key=len)
     return differences
 
 
 @contextlib.contextmanager
-def _rename_modules(names: Mapping[str, str]) -> Iterator[None]:
-    token = _NAMES.set(names)
+def _set_variable(variable: ContextVar[T], value: T) -> Iterator[None]:
+    token = variable.set(value)
     try:
         yield
     finally:
-        _NAMES.reset(token)
+        variable.reset(token)
 
 
 # ---- what a value consists of ----------------------------------------------------------------------------------------
 # The order of all this is part of every stored digest.
 
 
-class _Hasher:
+class Hasher:
     """Feed a value and all its parts to a hash, each part once."""
 
     def __init__(self) -> None:
@@ -183,6 +170,7 @@ class _Hasher:
         self.code = False  # whether there is more than numbers and words
 
     def add(self, value: Any) -> None:
+        """Feed a value to the hash."""
         if isinstance(value, Named):
             value = value.without_names()
         if isinstance(value, torch.Tensor):
@@ -201,13 +189,17 @@ class _Hasher:
         else:
             self._add_parts(value)
 
+    def parts(self, value: Any) -> Iterable[Any]:
+        """Return the values within a value."""
+        return _parts(value)
+
     def _add_parts(self, value: Any) -> None:
         if not isinstance(value, (np.ndarray, tuple, list, dict)):
             self.code = True
         if not isinstance(value, (tuple, types.CodeType)):  # they have no cycles; equal ones may be shared
             self.seen[id(value)] = len(self.seen), value
         try:
-            parts = list(_parts(value))
+            parts = list(self.parts(value))
         except Exception:  # from the object's own code
             parts = []
         for part in parts:
@@ -268,6 +260,8 @@ def _definition(value: Any) -> Iterable[Any]:
 def _members(cls: type) -> Iterator[Any]:
     """Yield a class's methods and attributes, sorted: pickling a class into another process changes their order."""
     for name, member in sorted(vars(cls).items()):
+        if name.startswith("__annotate") and not _WITH_ANNOTATIONS.get():
+            continue
         if isinstance(member, (staticmethod, classmethod)):
             yield from (name, member.__func__)
         elif isinstance(member, property):
@@ -292,14 +286,6 @@ def _used(function: types.FunctionType) -> Iterator[Any]:
         if isinstance(values[name], types.ModuleType) and is_own(values[name].__name__):
             own = vars(values[name])
             yield {used: own[used] for used in sorted(attributes) if used in own}
-
-
-def codes_in(code: types.CodeType) -> Iterator[types.CodeType]:
-    """Yield some code, and that of the functions and comprehensions inside it."""
-    yield code
-    for constant in code.co_consts:
-        if isinstance(constant, types.CodeType):
-            yield from codes_in(constant)
 
 
 def _layers(module: torch.nn.Module) -> Iterator[Any]:

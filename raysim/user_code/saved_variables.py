@@ -17,8 +17,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.user_code.fingerprint import codes_in
-from raysim.user_code.import_paths import is_own
+from raysim.user_code import traversal
+from raysim.user_code.bytecode import use_of
 
 MOST_BYTES = 1 << 28
 """Arrays beyond this total are not saved: they are data, which code only reads."""
@@ -33,6 +33,10 @@ _UNSET = object()
 class SavedVariables:
     """The attributes, globals, closures and containers that some parts can reach, as they are now.
 
+    Args:
+        parts: the objects.
+        with_code: False leaves out what only their classes and functions lead to.
+
     Attributes:
         functions: the user's functions among them.
         values: all of them but numbers and texts.
@@ -40,20 +44,16 @@ class SavedVariables:
         lasting: the name of something whose effects cannot be undone, such as "open"; "" if none was found.
     """
 
-    def __init__(self, parts: Any) -> None:
+    def __init__(self, parts: Any, with_code: bool = True) -> None:
+        self._with_code = with_code
         self.functions: list[types.FunctionType] = []
         self.lasting = ""
         self.names: list[tuple[dict[str, Any], str]] = []
         self._undo: list[Callable[[], object]] = []
         self._bytes = 0
-        seen: dict[int, Any] = {}
-        left = [parts]
-        while left:
-            value = left.pop()
-            if id(value) not in seen and not isinstance(value, (int, float, str, bytes, logging.Logger)):
-                seen[id(value)] = value
-                left += self._save(value)
-        self.values = list(seen.values())
+        self.values: list[Any] = []
+        for _ in traversal.walk(parts, self._save):
+            pass
 
     def restore(self) -> None:
         """Give all of them their saved values, in place."""
@@ -63,27 +63,38 @@ class SavedVariables:
     def _later(self, undo: Callable[..., object], *arguments: Any) -> None:
         self._undo.append(functools.partial(undo, *arguments))
 
-    def _save(self, value: Any) -> list[Any]:
+    def _save(self, value: Any) -> traversal.Parts:
         """Save a value's own contents, and return the values in it."""
+        kind = type(value)
+        if not self._with_code and issubclass(
+            kind, (type, types.FunctionType, types.MethodType, types.ModuleType)
+        ):
+            return ()
+        self.values.append(value)
+        if issubclass(kind, (io.IOBase, Iterator)) or hasattr(kind, "cache_clear"):
+            self.lasting = kind.__name__
+            return ()
+        if issubclass(kind, logging.Logger) or self._save_numbers(value):
+            return ()
+        for each in traversal.variables_of(value):
+            self._later(_restore_global, each.space, each.name, each.space.get(each.name, _UNSET))
+            self.names.append((each.space, each.name))
+        if issubclass(kind, type):
+            self._save_class(value)
+        elif not issubclass(kind, types.ModuleType):
+            self._save_object(value)
+        return traversal.parts_of(value)
+
+    def _save_object(self, value: Any) -> None:
         if isinstance(value, (dict, list, set, deque)):
-            contents = dict(value) if isinstance(value, dict) else list(value)
-            self._later(_refill, value, contents)
-            return list(contents.values() if isinstance(contents, dict) else contents)
-        if isinstance(value, (tuple, frozenset)):
-            return list(value)
-        if inspect.isfunction(value):
-            return self._save_function(value)
-        if isinstance(value, type):
-            return self._save_class(value)
-        if isinstance(value, (types.MethodType, staticmethod, classmethod, property, functools.partial)):
-            names = ("__func__", "__self__", "fget", "func", "args", "keywords")
-            return [getattr(value, name, None) for name in names]
-        if isinstance(value, (io.IOBase, Iterator)) or hasattr(type(value), "cache_clear"):
-            self.lasting = type(value).__name__
-            return []
-        if self._save_numbers(value) or inspect.ismodule(value):
-            return []
-        return [type(value), getattr(value, "__dict__", None)]
+            self._later(_refill, value, dict(value) if isinstance(value, dict) else list(value))
+        if (attributes := traversal.own_dict(value)) is not None:
+            self.values.append(attributes)
+            self._later(_refill, attributes, dict(attributes))
+        if traversal.is_own_class(type(value)) and traversal.slots_of(type(value)):
+            self._later(_restore_slots, value, traversal.attributes_of(value))
+        if traversal.is_own_function(value):
+            self._save_function(value)
 
     def _save_numbers(self, value: Any) -> bool:
         """Save an array or a random generator; return False for anything else."""
@@ -109,38 +120,25 @@ class SavedVariables:
         self._bytes += size
         return True
 
-    def _save_class(self, cls: type) -> list[Any]:
-        if not is_own(cls.__module__):
-            return []
-        attributes = _attributes(cls)
-        self._later(_restore_class, cls, attributes)
-        return [*attributes.values(), vars(cls).get("__call__"), *cls.__bases__]
+    def _save_class(self, cls: type) -> None:
+        if traversal.is_own_class(cls):
+            self._later(_restore_class, cls, _attributes(cls))
 
-    def _save_function(self, function: types.FunctionType) -> list[Any]:
-        inside: list[Any] = [vars(function)]  # with what a decorator has wrapped
-        if not is_own(function.__globals__.get("__name__")):
-            return inside
+    def _save_function(self, function: types.FunctionType) -> None:
         self.functions.append(function)
-        names = {name for code in codes_in(function.__code__) for name in code.co_names}
-        self.lasting = min(names & _OUTSIDE, default=self.lasting)
-        spaces = [function.__globals__]
-        for space in spaces:
-            for name in names:
-                value = space.get(name, _UNSET)
-                self._later(_restore_global, space, name, value)
-                self.names.append((space, name))
-                inside.append(value)
-                if (
-                    inspect.ismodule(value)
-                    and is_own(value.__name__)
-                    and all(vars(value) is not s for s in spaces)
-                ):
-                    spaces.append(vars(value))
+        self.lasting = min(use_of(function.__code__).names & _OUTSIDE, default=self.lasting)
         for cell in function.__closure__ or ():
             with contextlib.suppress(ValueError):  # a variable without a value yet
-                inside.append(cell.cell_contents)
                 self._later(setattr, cell, "cell_contents", cell.cell_contents)
-        return [*inside, function.__defaults__, function.__kwdefaults__]
+
+
+def _restore_slots(value: Any, saved: dict[str, Any]) -> None:
+    for slot in traversal.slots_of(type(value)):
+        if slot.__name__ in saved:
+            slot.__set__(value, saved[slot.__name__])
+        else:
+            with contextlib.suppress(AttributeError):
+                slot.__delete__(value)
 
 
 def _refill(container: Any, contents: Any) -> None:

@@ -4,27 +4,23 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import dis
 import functools
-import gc
 import importlib.util
 import itertools
-import logging
 import os
-import pkgutil
 import sys
 from collections.abc import Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
-from types import CodeType, FrameType, FunctionType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from raysim.core.callable_parts import Called
-from raysim.user_code.fingerprint import codes_in
-from raysim.user_code.import_paths import is_import_path, is_own, is_own_file, path_of
+from raysim.user_code import traversal
+from raysim.user_code.bytecode import use_of
+from raysim.user_code.import_paths import is_import_path, path_of
+from raysim.user_code.own_modules import absolute_name, find_own, is_own_module, neighbours
 
 MOST_ENTRIES = 10_000  # of one container that are looked at; longer ones hold examples
-MOST_NEIGHBOURS = 500  # files beside a module that computes the names of its imports
 
 
 class Sources:
@@ -48,15 +44,9 @@ class Sources:
 
     def collect(self, root: object) -> list[Any]:
         """Read the modules that an object leads to, and return all objects on the way."""
-        seen: dict[int, Any] = {}
-        left = [root]
-        while left:
-            value = left.pop()
-            if id(value) not in seen:
-                seen[id(value)] = value
-                left += filter(_may_lead_on, self._follow(value))
+        objects = [value for _, value in traversal.walk([root], self._parts)]
         self.loaded = [name for name in list(sys.modules) if name in self.files and is_imported(name)]
-        return list(seen.values())
+        return objects
 
     def variables(self) -> list[tuple[str, str]]:
         """Return the global variables that functions name, each with its module."""
@@ -64,43 +54,42 @@ class Sources:
         names_in = lambda module: getattr(sys.modules.get(module), "__dict__", {}).keys()
         return [(module, name) for module, words in wanted.items() for name in names_in(module) & words]
 
-    def _follow(self, value: Any) -> Iterator[Any]:
+    def _parts(self, value: Any) -> traversal.Parts:
+        """Return an object's parts, and the variables of the modules that it needs, whose imports run all of them."""
+        parts = list(itertools.islice(traversal.parts_of(value, may_import=False), MOST_ENTRIES))
+        # A sweep holds the parts that it varies as in YAML.
+        texts = (part.partition(":")[0] for _, part in parts if type(part) is str and is_import_path(part))
+        modules = [Path(text).stem if text.endswith(".py") else text for text in texts]
+        modules += self._modules_of(value)
+        return [*parts, *((name, each) for name in modules for each in self._read_module(name))]
+
+    def _modules_of(self, value: Any) -> list[str]:
+        """Return the modules that a function, class or module needs, and note the words of a function."""
         kind = type(value)  # isinstance would run the code of proxies
         if issubclass(kind, ModuleType):
-            yield from self._read_module(value.__name__)
-        elif kind is str:  # a sweep holds the parts that it varies as in YAML
-            module = value.partition(":")[0]
-            yield from self._read_module(Path(module).stem if module.endswith(".py") else module)
-        elif kind is FunctionType:
-            yield from self._follow_function(value)
-        elif issubclass(kind, type):
-            if issubclass(value, Called) or is_own(value.__module__):
-                yield from (*value.__bases__, *vars(value).values())
-                yield from self._read_module(value.__module__) if path_of(value) else ()
-        elif not issubclass(kind, (FrameType, logging.Logger)):  # these lead to the whole program
-            yield from (kind, *gc.get_referents(value)[:MOST_ENTRIES])
-
-    def _follow_function(self, function: FunctionType) -> Iterator[Any]:
-        yield from (function.__closure__, function.__defaults__, function.__kwdefaults__)
-        if path_of(function):
-            yield from self._read_module(function.__module__)
-        if not is_own(function.__globals__.get("__name__")):
-            return
-        words, modules = _names_in(function.__code__)
-        self.words |= words
-        self.used |= words
-        if function.__module__ == "__main__":
-            self.of_script |= words
-        yield from (function.__globals__.get(word) for word in words if not word.startswith("__"))
-        for module in modules:
-            yield from self._read_module(module)
+            return [value.__name__]
+        modules = [value.__module__] if issubclass(kind, (type, FunctionType)) and path_of(value) else []
+        if not traversal.is_own_function(value):
+            return modules
+        use = use_of(value.__code__)
+        space = value.__globals__
+        self.words |= use.names | use.strings
+        self.used |= use.names | use.strings
+        if value.__module__ == "__main__":
+            self.of_script |= use.names | use.strings
+        held = (*map(space.get, use.names), *traversal.closure_of(value).values())
+        modules += [each.__name__ for each in held if is_own_module(each)]
+        spaces = (each.space for each in traversal.variables_of(value, may_import=False))
+        modules += [other["__name__"] for other in spaces if other is not space]
+        modules += neighbours(space.get("__file__"), space.get("__package__")) if use.computes_imports else ()
+        return [*modules, *(absolute_name(name, space) for name in use.imports)]
 
     def _read_module(self, name: str) -> Iterator[Any]:
         """Read a module with all that it may import, and yield their variables."""
         left = [name]
         while left:
             name = left.pop()
-            spec = None if name in self._tried else _find_own(name)
+            spec = None if name in self._tried else find_own(name)
             self._tried.add(name)
             if spec is None or not (spec.origin or "").endswith(".py"):
                 continue
@@ -114,15 +103,12 @@ class Sources:
     def _scan(self, name: str, package: str) -> Iterator[str]:
         """Note the words of a module, and yield what it may import."""
         file, text = self.files[name]
-        words, _ = _names_in(_compile(text, file))
-        self.words |= words
+        use = use_of(_compile(text, file))
+        self.words |= use.names | use.strings
         for each in imports_of(f"{package.replace('.', '/')}/", text):
             yield from (each, each.rpartition(".")[0])
-        if words & {"import_module", "__import__"}:
-            folder = Path(file).parent
-            files = itertools.chain(folder.glob("*.py"), folder.glob("*/*.py"))
-            for path in itertools.islice(files, MOST_NEIGHBOURS):
-                yield ".".join([package, *path.relative_to(folder).with_suffix("").parts]).lstrip(".")
+        yield from (name for name in use.imports if not name.startswith("."))
+        yield from neighbours(file, package) if use.computes_imports else ()
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: Any = None) -> ModuleSpec | None:
         """Return how to import a module from its kept text; None for other modules."""
@@ -149,45 +135,9 @@ def _compile(text: bytes, file: str) -> CodeType:
     return compile(text, file, "exec", dont_inherit=True)
 
 
-def _may_lead_on(value: Any) -> bool:
-    return (
-        is_import_path(value) if type(value) is str else gc.is_tracked(value) or type(value) in (dict, tuple)
-    )
-
-
 def is_imported(name: str) -> bool:
     """A module that starts the job while it is imported would start it again in every process."""
     return not getattr(sys.modules[name].__spec__, "_initializing", False)
-
-
-def _find_own(name: str) -> ModuleSpec | None:
-    """Find a module or package of the user's without importing anything."""
-    package, _, last = name.rpartition(".")
-    if name in sys.modules:
-        spec = getattr(sys.modules[name], "__spec__", None)
-    elif package:
-        places = getattr(_find_own(package), "submodule_search_locations", None)
-        finders = map(pkgutil.get_importer, places or ())
-        spec = next(filter(None, (finder.find_spec(name) for finder in finders if finder)), None)
-    else:
-        spec = importlib.util.find_spec(name) if last else None
-    return spec if spec and (spec.origin is None or is_own_file(spec.origin)) else None
-
-
-@functools.lru_cache(maxsize=4096)
-def _names_in(code: CodeType) -> tuple[set[str], set[str]]:
-    """Return the names and strings in some code, and the modules that it may import."""
-    codes = list(codes_in(code))
-    words = {word for each in codes for word in (*each.co_names, *each.co_consts) if isinstance(word, str)}
-    modules = set()
-    module = ""
-    for instruction in itertools.chain.from_iterable(map(dis.get_instructions, codes)):
-        if instruction.opname == "IMPORT_NAME":
-            module = instruction.argval
-            modules.add(module)
-        elif instruction.opname == "IMPORT_FROM" and module:
-            modules.add(f"{module}.{instruction.argval}")
-    return words, modules
 
 
 def imports_of(name: str, source: bytes) -> Iterator[str]:

@@ -17,6 +17,7 @@ from torch import Tensor
 
 from raysim.user_code.import_paths import is_own
 from raysim.user_code.saved_variables import SavedVariables
+from raysim.user_code.traversal import attributes_of, is_own_class, slots_of
 
 SMALL = 1 << 18  # bytes of an array that is compared each time
 
@@ -24,8 +25,8 @@ SMALL = 1 << 18  # bytes of an array that is compared each time
 class WatchedVariables(SavedVariables):
     """Saved variables that are quick to compare with their present values."""
 
-    def __init__(self, parts: Any) -> None:
-        super().__init__(parts)
+    def __init__(self, parts: Any, with_code: bool = True) -> None:
+        super().__init__(parts, with_code)
         of_raysim = (value for value in self.values if str(type(value).__module__).startswith("raysim."))
         caches = {id(getattr(value, "__dict__", None)) for value in of_raysim}
         self._holders = [value for value in self.values if id(value) not in caches and _members(value)]
@@ -58,6 +59,8 @@ def _members(value: Any) -> list[Any]:
         return [value, *value]
     if isinstance(value, type) and is_own(value.__module__):
         return [value, *(each for name, each in vars(value).items() if not name.startswith("__"))]
+    if is_own_class(type(value)) and slots_of(type(value)):
+        return [value, *attributes_of(value).values()]
     members = []
     for cell in (value.__closure__ or ()) if isinstance(value, FunctionType) else ():
         members.append(cell)

@@ -66,7 +66,7 @@ def project(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("tune", ["null", "{trials: 2, recheck: 0}"])
 def test_one_flag_repeats_an_edited_method_alone(tune, project):
-    compare = "compare", "s.yaml", f"study.tune={tune}", "--folder", "out"
+    compare = "compare", "s.yaml", f"study.tune={tune}", "--seeds", "1", "--folder", "out"
     command(*compare)
     before = loss("out/ours-few-0")
     baseline = {file: file.read_bytes() for file in Path("out").glob("**/ours.2*/*.jsonl")}

@@ -21,6 +21,7 @@ from raysim.core.plugin import Plugin
 from raysim.simulation import Simulation
 from raysim.spec import to_plain
 from raysim.stored import origin
+from raysim.user_code.record_text import without_uses
 
 _FIELDS = """
 ADPSGD topology; APFL alpha adaptive server weighting; Abstaining vote; Adagrad lr eps initial; Adam lr beta1 beta2
@@ -140,7 +141,7 @@ def calibration_digests(simulation: Simulation) -> list[str]:
     """Return the digests that earlier releases wrote into calibrations of an experiment."""
     if spec.opaque(simulation):
         return ["in Python only"]
-    code = origin.own_code(simulation)
+    code = without_uses(origin.own_code(simulation))
     digests = []
     for released, own in ((OF_FORMAT_1, {}), (OF_FORMAT_2, {"code": code} if code else {})):
         tree = written_then(simulation, released)

@@ -29,7 +29,7 @@ from raysim.rule import Rule
 from raysim.rules.averaging import Weighted, local_update
 from raysim.rules.fedprox import proximal_update
 from raysim.simulation import Simulation
-from raysim.user_code.fingerprint import codes_in
+from raysim.user_code.bytecode import codes_in
 from raysim.user_code.saved_variables import SavedVariables
 from raysim.user_code.watched_variables import WatchedVariables
 

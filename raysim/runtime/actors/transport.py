@@ -11,23 +11,19 @@ Large arrays go through Ray's object store (``between_nodes.py``), which brings 
 from __future__ import annotations
 
 import contextlib
-import importlib
 import io
 import math
 import mmap
 import os
 import pickle
-import pkgutil
 import secrets
 import socket
-import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import MISSING, dataclass, replace
+from dataclasses import dataclass, replace
 from multiprocessing import AuthenticationError
 from multiprocessing.connection import Client, Listener
-from types import ModuleType
 from typing import Any
 
 import numpy as np
@@ -43,11 +39,14 @@ from raysim.data import Loaders, TorchDataset
 from raysim.engine.machine.alignment import align_tensor
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.table import LazyTable, Table
-from raysim.network import gradient_hooks, parametrized
+from raysim.network import parametrized
 from raysim.network.tensors import as_tensor
 from raysim.runtime.actors import loader_workers
+from raysim.runtime.actors.pickler import Pickler, is_plain_tensor, tensor_key
 from raysim.runtime.actors.slices import add_sums
 from raysim.runtime.cluster import placement_groups
+from raysim.runtime.snapshot import snapshot
+from raysim.runtime.snapshot.places import value_at
 from raysim.user_code import import_paths
 
 SIDE = 4 << 20  # bytes of shared memory each way; for larger messages Ray's object store is as fast
@@ -424,16 +423,6 @@ def pickle_value(value: Any) -> bytes:
 # ---- experiments that use the user's modules ---
 
 
-def _reduce_module(module: ModuleType) -> tuple[Any, ...]:
-    return importlib.import_module, (module.__name__,)
-
-
-# torch would drop the hooks on parameters' gradients. Parameters without any are pickled as before.
-ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.reduce_parameter  # type: ignore[index]
-# Many modules of torch.backends are of their own classes, which cloudpickle does not know as modules.
-for _name, _module in list(sys.modules.items()):
-    if _name.startswith("torch.backends") and type(_module) is not ModuleType:
-        ray.cloudpickle.CloudPickler.dispatch_table[type(_module)] = _reduce_module  # type: ignore[index]
 loader_workers.serve_ray_worker()  # every process that receives an experiment imports this module
 
 
@@ -448,10 +437,11 @@ def wrap_for_ray(
         read_only: the receiver never writes to these, so it may use them in its node's object store.
         always: the value is of another kind, which may hold the user's data sets.
     """
-    apart = {_place(t): t.detach() for t in tensors if _is_plain(t)}
+    apart = {tensor_key(t): t.detach() for t in tensors if is_plain_tensor(t)}
     if sum(t.nbytes for t in apart.values()) < vectors.LARGE:
         apart = {}
-    needed = always or import_paths.added or apart or _has_items(value) or _is_parametrized(value)
+    needed = always or import_paths.added or apart or snapshot.has_own_code()
+    needed = needed or _has_items(value) or _is_parametrized(value)
     return _Carried(value, apart, read_only) if needed else value
 
 
@@ -469,15 +459,6 @@ def _is_parametrized(value: Any) -> bool:
     return any(_is_parametrized(fields[name]) for name in ("base", "model") if name in fields)
 
 
-def _is_plain(t: Tensor) -> bool:
-    dense = type(t) in (Tensor, torch.nn.Parameter) and t.layout == torch.strided and not t.is_quantized
-    return dense and t.is_cpu and t.is_contiguous() and t.numel() > 1 and not (t.is_conj() or t.is_neg())
-
-
-def _place(t: Tensor) -> tuple[Any, ...]:
-    return t.data_ptr(), t.dtype, tuple(t.shape), t.stride()
-
-
 @dataclass(frozen=True)
 class _Carried:
     value: Any
@@ -486,51 +467,17 @@ class _Carried:
 
     def __reduce__(self) -> tuple[Any, ...]:
         file = io.BytesIO()
-        Pickler(file, self.apart).dump(self.value)
+        Pickler(file, self.apart, snapshot.place_finder()).dump(self.value)
         arrays = {place: t.view(-1).view(torch.uint8).numpy() for place, t in self.apart.items()}
         return _load_carried, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
-
-
-class Pickler(ray.cloudpickle.CloudPickler):
-    """Pickles the user's objects into a file, but for the tensors that travel apart."""
-
-    def __init__(self, file: Any, apart: dict[tuple[Any, ...], Tensor]) -> None:
-        super().__init__(file, pickle.HIGHEST_PROTOCOL)
-        self.apart = apart
-        self.storages: dict[tuple[int, torch.dtype], Tensor] = {}
-
-    def reducer_override(self, obj: Any) -> Any:
-        """Pickle the memory of slices once. Torch would pickle all of it again with each slice."""
-        bare = type(obj) is Tensor and not obj.requires_grad and not vars(obj) and obj.layout == torch.strided
-        if bare and obj.is_cpu and not (obj.is_quantized or obj.is_nested or obj.is_conj() or obj.is_neg()):
-            storage = obj.untyped_storage()
-            if storage.nbytes() > obj.nbytes:
-                key = storage.data_ptr(), obj.dtype
-                if key not in self.storages:
-                    self.storages[key] = obj.as_strided((storage.nbytes() // obj.itemsize,), (1,), 0)
-                return _slice, (self.storages[key], tuple(obj.shape), obj.stride(), obj.storage_offset())
-        if obj is MISSING:  # in the fields of a script's dataclass, where a copy would count as a default
-            return pkgutil.resolve_name, ("dataclasses:MISSING",)
-        if parametrized.is_layer(obj):
-            return parametrized.reduce_layer(obj)
-        return super().reducer_override(obj)
-
-    def persistent_id(self, obj: Any) -> Any:
-        """Name a tensor that travels apart. A parameter is pickled around a bare tensor, and keeps its hooks."""
-        bare = type(obj) is Tensor and not obj.requires_grad and not vars(obj) and _is_plain(obj)
-        return _place(obj) if bare and _place(obj) in self.apart else None
-
-
-def _slice(whole: Tensor, shape: tuple[int, ...], stride: tuple[int, ...], offset: int) -> Tensor:
-    return whole.as_strided(shape, stride, whole.storage_offset() + offset)
 
 
 class _Unpickler(pickle.Unpickler):
     apart: dict[tuple[Any, ...], Tensor]
 
-    def persistent_load(self, pid: Any) -> Tensor:
-        """Return a tensor that travelled apart."""
-        return self.apart[pid]
+    def persistent_load(self, pid: Any) -> Any:
+        """Return a tensor or a module's object that travelled apart."""
+        return value_at(tuple(pid)) if isinstance(pid, list) else self.apart[pid]
 
 
 def _load_carried(

@@ -29,8 +29,9 @@ from raysim.runtime.listeners.telemetry import Telemetry, name_of
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, reading, storage
 from raysim.stored.manifest import STATUS
-from raysim.user_code.fingerprint import fingerprint, use_fingerprints
+from raysim.user_code.fingerprint import use_fingerprints
 from raysim.user_code.header import missing_parts
+from raysim.user_code.record import record_of
 
 
 def run_in_folder(
@@ -73,7 +74,7 @@ def _run_on_worker(
     affinity = simulation.seed, type(simulation.data), ascii(simulation.partition)
     name = f"the run {run_name(place, simulation)}"
     sent = simulation.replaced(loggers=())
-    prints = {where: fingerprint(code) for where, code in _own_code(sent).items()}
+    prints = {where: record_of(code) for where, code in _own_code(sent).items()}
     try:
         train = functools.partial(_train, sent, text, prints, absolute, is_new)
         table = runner.call(train, affinity, name)

@@ -1,11 +1,12 @@
 """Notices whether the user's code has changed a variable, by checksums of all that the code can reach.
 
-Objects are read as pickle reads them, which covers slots and the state of extension types, and leaves out most caches.
+Objects of libraries are read as pickle reads them, which covers the state of extension types, and leaves out caches.
 """
 
 from __future__ import annotations
 
 import contextlib
+import enum
 import functools
 import io
 import logging
@@ -16,10 +17,9 @@ import threading
 import warnings
 import weakref
 import zlib
-from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from copyreg import dispatch_table  # type: ignore[attr-defined]
-from types import FunctionType, MappingProxyType, ModuleType, NoneType
+from types import FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
 import numpy as np
@@ -30,12 +30,13 @@ from raysim.data import Arrays
 from raysim.files.shared_arrays import SMALLEST
 from raysim.loggers.logger import Logger
 from raysim.runtime.snapshot.places import CODE, entries
-from raysim.user_code.fingerprint import codes_in
-from raysim.user_code.import_paths import is_own
+from raysim.user_code import traversal
+from raysim.user_code.bytecode import use_of
+from raysim.user_code.own_modules import is_own_module
 from raysim.user_code.sources import Sources
+from raysim.user_code.traversal import PLAIN
 
 MOST_OBJECTS = 500_000  # which take a few seconds
-_PLAIN = frozenset((NoneType, bool, int, float, complex, str, bytes))
 _IGNORED = (Logger, type(threading.Lock()), type(threading.RLock()), type(os.environ))
 _OF_PROCESS = frozenset(
     ("__main__", "globals", "breakpoint", "pdb", "wandb", "mlflow", "trackio", "matplotlib.pyplot")
@@ -54,147 +55,136 @@ class Checksums:
         self.obstacle = ""
         self._values = values
         self._sources = sources
-        self._sums: list[tuple[str, int]] = []
-        self._seen: dict[int, tuple[int, Any]] = {}  # holding the objects keeps their ids unique
-        self._words: set[str] = set()  # the names and strings in the functions so far
-        self._unnamed: list[tuple[str, str, Any]] = []  # variables of modules that none of them names
-        self._left = deque(values.items())
-        self._left.extend((name, sys.modules[name]) for name in sources.files if name in sys.modules)
+        self._sums: dict[str, int] = {}
+        self._owners: dict[int, str] = {}  # by id, the variable in which each object was found
+        root = _Roots([*values.items(), *self._variables_of_modules()])
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # of objects that dislike being pickled
-            while self._left:
-                self._add_variable(*self._left.popleft())
-                if not self._left:
-                    self._queue_named_variables()
-        self._seen.clear()
+            for number, (_, value) in enumerate(traversal.walk(root, self._add)):
+                if number > MOST_OBJECTS:
+                    self.obstacle = (
+                        self.obstacle or f"{self._owners[id(value)]} holds too many objects to watch"
+                    )
+                    break
+        self._owners.clear()
 
     def find_change(self) -> str:
         """Return the name of a variable that has changed since; "" if none has."""
         now = Checksums(self._values, self._sources)._sums
-        names = {name for name, _ in self._sums}
-        for old, new in zip([*self._sums, ("", 0)], [*now, ("", 0)], strict=False):
-            if old != new:
-                return new[0] if new[0] and new[0] not in names else old[0] or new[0]
-        return ""
+        return next((name for name in now | self._sums if now.get(name) != self._sums.get(name)), "")
 
-    def _queue_named_variables(self) -> None:
-        """Open files count anyway, since the import in another process might empty them."""
-        waiting = self._unnamed
-        self._unnamed = []
-        for module, key, value in waiting:
-            if key in self._words or type(value) in _PLAIN or issubclass(type(value), io.IOBase):
-                self._left.append((f"{module}.{key}", value))
-            else:
-                self._unnamed.append((module, key, value))
+    def _variables_of_modules(self) -> Iterator[tuple[str, Any]]:
+        """Yield the modules' numbers and strings, and their open files, which another import might empty."""
+        for module in self._loaded_modules():
+            for key, value in entries(module).items():
+                if type(value) in PLAIN or issubclass(type(value), io.IOBase):
+                    yield f"{module.__name__}.{key}", value
 
-    def _add_variable(self, name: str, value: Any) -> None:
-        total = 0
-        left = [value]
-        while left:
-            value = left.pop()
-            if type(value) in _PLAIN:
-                text = repr(value)
-            elif id(value) in self._seen:
-                text = f"object {self._seen[id(value)][0]}"
-            elif len(self._seen) > MOST_OBJECTS:
-                self.obstacle = self.obstacle or f"{name} holds too many objects to watch"
-                return
-            else:
-                self._seen[id(value)] = len(self._seen), value
-                try:
-                    left += self._parts_of(value)
-                except Exception:  # from the object's own code
-                    self.obstacle = f"{name} holds a {type(value).__name__}, which processes cannot share"
-                text = f"{type(value).__name__} {len(left)}"
-            total = zlib.crc32(f"{text},".encode(errors="replace"), total)
-        self._sums.append((name, total))
+    def _loaded_modules(self) -> list[ModuleType]:
+        return [sys.modules[name] for name in self._sources.files if name in sys.modules]
 
-    def _parts_of(self, value: Any) -> Iterable[Any]:
-        """Return the values within a value. Those with a name of their own are queued as variables instead."""
+    def _add(self, value: Any) -> traversal.Parts:
+        """Add an object's parts to the checksums of their variables, and return them."""
+        owner = self._owners.get(id(value), "")
+        try:
+            parts = [(name or owner, part) for name, part in self._named_parts(value)]
+        except Exception:  # from the object's own code
+            self.obstacle = f"{owner} holds a {type(value).__name__}, which processes cannot share"
+            return ()
+        for name, part in parts:
+            text = (
+                repr(part) if type(part) in PLAIN else f"{type(part).__name__} {self._owners.get(id(part))}"
+            )
+            self._sums[name] = zlib.crc32(f"{text},".encode(errors="replace"), self._sums.get(name, 0))
+            if type(part) not in PLAIN:
+                self._owners.setdefault(id(part), name)
+        return [("", part) for _, part in parts]
+
+    def _named_parts(self, value: Any) -> Iterable[tuple[str, Any]]:
+        """Return the values within a value, each with its name in messages, or "" for that of the whole."""
         kind = type(value)
-        if kind in (dict, MappingProxyType):
-            return [*value, *value.values()]
-        if kind in (list, tuple, set, frozenset):
-            return [repr(value)] if set(map(type, value)) <= _PLAIN else value
-        if issubclass(kind, (ModuleType, *CODE)):
+        if kind is _Roots:
+            return value
+        if issubclass(kind, (ModuleType, FunctionType)):
             return self._parts_of_code(value)
-        if issubclass(kind, _IGNORED) or value is sys.__stdout__ or value is sys.__stderr__:
-            return []
-        if issubclass(kind, logging.Logger):
-            return [len(value.handlers)]
-        if issubclass(kind, weakref.ref):
-            return [value()]
-        if issubclass(kind, (np.ndarray, torch.Tensor)):
-            return _parts_of_array(value)
-        return self._parts_of_object(value)
+        if issubclass(kind, type):
+            return _parts_of_class(value)
+        is_ours = (
+            str(kind.__module__).startswith("raysim.") and kind is not Arrays and not issubclass(kind, Logger)
+        )
+        is_of_user = traversal.is_own_class(kind) and not issubclass(kind, Logger)
+        if kind.__new__ is object.__new__ and (is_ours or is_of_user or issubclass(kind, torch.nn.Module)):
+            attributes = traversal.attributes_of(value).items()
+            return [
+                ("", kind),
+                *((f"{kind.__name__}.{k}", v) for k, v in attributes if not _is_cache(kind, k)),
+            ]
+        return (("", part) for part in _state_of(value))
 
-    def _parts_of_object(self, value: Any) -> Iterable[Any]:
-        kind = type(value)
-        if kind is Arrays:  # runs get copies of its arrays
-            return [value.loss, value.augment]
-        is_ours = str(kind.__module__).startswith("raysim.")
-        is_in_python = kind.__new__ is object.__new__ and not getattr(kind, "__slots__", ())
-        if is_in_python and (is_ours or _is_own_class(kind) or issubclass(kind, torch.nn.Module)):
-            for key, part in getattr(value, "__dict__", {}).items():
-                member = getattr(kind, key, None)
-                if type(member) is not functools.cached_property or is_own(member.func.__module__):
-                    self._left.append((f"{kind.__name__}.{key}", part))
-            return [kind]
-        reduced = dispatch_table[kind](value) if kind in dispatch_table else value.__reduce_ex__(4)
-        return [list(part) if isinstance(part, Iterator) else part for part in reduced]
-
-    def _parts_of_code(self, code: Any) -> Iterable[Any]:
-        if isinstance(code, FunctionType):
-            return self._parts_of_function(code)
-        if isinstance(code, ModuleType):
-            self._note_names({code.__name__})
-            if is_own(code.__name__):
-                self._unnamed += [(code.__name__, *entry) for entry in entries(code).items()]
-            return [code.__name__]
-        if not isinstance(code, type):
-            return [*entries(code).values(), getattr(code, "fset", None)]
-        if not _is_own_class(code):
-            return [code.__qualname__]
-        for key, part in entries(code).items():
-            if type(part) is functools.cached_property:
-                self._left.append((key, part.func))
-            else:
-                self._left.append((f"{code.__name__}.{key}", part))
-        return code.__bases__
-
-    def _parts_of_function(self, function: FunctionType) -> Iterable[Any]:
-        code = function.__code__
-        is_of_user = is_own(function.__globals__.get("__name__"))
-        if is_of_user or "<locals>" in function.__qualname__:  # a library's closure may wrap the user's code
-            for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-                with contextlib.suppress(ValueError):  # not assigned yet
-                    self._left.append((name, cell.cell_contents))
-        if not is_of_user:
-            return [code.co_name, vars(function).get("__wrapped__")]
-        names = {name for each in codes_in(code) for name in each.co_names}
-        strings = {text for each in codes_in(code) for text in each.co_consts if type(text) is str}
-        self._words |= names | strings
-        self._note_names(names)
-        for name in sorted(names & function.__globals__.keys()):
-            self._left.append((name, function.__globals__[name]))
-        self._left.extend((f"{code.co_name}.{key}", part) for key, part in vars(function).items())
-        defaults = function.__defaults__, function.__kwdefaults__
-        self._left.append((f"a default argument of {code.co_name}", defaults))
-        if "environ" in names:
-            self._left.append(("os.environ", [os.environ.get(text) for text in sorted(strings)]))
-        return [code.co_name]
-
-    def _note_names(self, names: set[str]) -> None:
-        if found := names & _OF_PROCESS:
+    def _parts_of_code(self, code: Any) -> Iterator[tuple[str, Any]]:
+        yield "", code.__name__
+        names = use_of(code.__code__).names if traversal.is_own_function(code) else frozenset()
+        if found := _OF_PROCESS & (names | {code.__name__} if isinstance(code, ModuleType) else names):
             self.obstacle = f"your code uses {min(found)}"
+        for each in traversal.variables_of(code):
+            is_direct = each.space is getattr(code, "__globals__", None)
+            if each.name in each.space:
+                yield each.name if is_direct else f"{each.space.get('__name__')}.{each.name}", each.value
+        if isinstance(code, ModuleType):
+            return
+        if not traversal.is_own_function(code) and "<locals>" not in code.__qualname__:
+            yield "", vars(code).get("__wrapped__")  # only a library's closures may hold more of the user's
+            return
+        yield from (
+            (name, part) for name, part in traversal.closure_of(code).items() if not is_own_module(part)
+        )
+        yield from ((f"{code.__name__}.{key}", part) for key, part in vars(code).items())
+        yield f"a default argument of {code.__name__}", (code.__defaults__, code.__kwdefaults__)
+        if "environ" in names:
+            yield "os.environ", [os.environ.get(text) for text in sorted(use_of(code.__code__).strings)]
+        if names and use_of(code.__code__).computes_imports:
+            yield from ((module.__name__, module) for module in self._loaded_modules())
 
 
-def _is_own_class(kind: type) -> bool:
-    """Cython's types lie in a module without a file, as typed-in code does."""
-    module = kind.__module__
-    return issubclass(kind, Called) or (
-        isinstance(module, str) and is_own(module) and "_cython" not in module
-    )
+class _Roots(list[tuple[str, Any]]):
+    """The named values that the traversal begins with."""
+
+
+def _parts_of_class(cls: type) -> Iterator[tuple[str, Any]]:
+    yield "", cls.__qualname__
+    if issubclass(cls, Called):
+        yield "", getattr(cls, "thing", None)
+    if traversal.is_own_class(cls) and not issubclass(cls, enum.Enum):
+        yield "", cls.__bases__
+        yield from ((f"{cls.__name__}.{key}", part) for key, part in traversal.members_of(cls).items())
+
+
+def _is_cache(kind: type, name: str) -> bool:
+    member = getattr(kind, name, None)
+    return type(member) is functools.cached_property and not traversal.is_own_function(member.func)
+
+
+def _state_of(value: Any) -> Iterable[Any]:
+    """Return the values within a container, an array, or an object of a library."""
+    kind = type(value)
+    if kind in (dict, MappingProxyType):
+        return [len(value), *value, *value.values()]
+    if kind in (list, tuple, set, frozenset):
+        return [repr(value)] if set(map(type, value)) <= PLAIN else [len(value), *value]
+    if kind in CODE or kind is functools.cached_property:
+        return [part for _, part in traversal.parts_of(value) if callable(part)]
+    if issubclass(kind, _IGNORED) or value is sys.__stdout__ or value is sys.__stderr__:
+        return []
+    if issubclass(kind, logging.Logger):
+        return [len(value.handlers)]
+    if issubclass(kind, weakref.ref):
+        return [value()]
+    if issubclass(kind, (np.ndarray, torch.Tensor)):
+        return _parts_of_array(value)
+    if kind is Arrays:  # runs get copies of its arrays
+        return [value.loss, value.augment]
+    reduced = dispatch_table[kind](value) if kind in dispatch_table else value.__reduce_ex__(4)
+    return [list(part) if isinstance(part, Iterator) else part for part in reduced]
 
 
 def _parts_of_array(value: Any) -> list[Any]:

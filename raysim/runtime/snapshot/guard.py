@@ -27,7 +27,7 @@ from raysim.engine.machine import global_generators
 from raysim.files import kept_inputs
 from raysim.runtime.jobs import calls
 from raysim.runtime.listeners import heartbeat
-from raysim.runtime.snapshot import prints, snapshot
+from raysim.runtime.snapshot import places, prints, snapshot
 from raysim.runtime.snapshot.changes import Checksums
 from raysim.simulation import Simulation
 from raysim.user_code import import_paths
@@ -110,28 +110,25 @@ def _members_of_libraries() -> Iterator[tuple[str, Any]]:
 
 
 def _torch_settings() -> dict[str, Any]:
-    return {
-        "torch.backends.mkldnn.enabled": torch.backends.mkldnn.enabled,
-        "torch's anomaly detection": torch.is_anomaly_enabled(),
-        "torch's flushing of denormal numbers": sys.float_info.min / 2 == 0,
-    }
+    """Return what the snapshot does not send. A report of anomaly detection is of use only in the program's process."""
+    return {"torch's anomaly detection": torch.is_anomaly_enabled()}
 
 
 def _pickle(value: Any, shared: dict[int, Any]) -> bytes:
-    from raysim.runtime.actors.transport import Pickler  # imports Ray
+    from raysim.runtime.actors.pickler import Pickler  # imports Ray
 
     inputs = kept_inputs.CURRENT.get()
 
     class Sender(Pickler):
-        def persistent_id(self, obj: Any) -> int | None:
-            return id(obj) if id(obj) in shared else None
+        def persistent_id(self, obj: Any) -> Any:
+            return id(obj) if id(obj) in shared else super().persistent_id(obj)
 
         def reducer_override(self, obj: Any) -> Any:
             return (inputs and inputs.arrays.reduce(obj)) or super().reducer_override(obj)
 
     file = io.BytesIO()
     try:
-        Sender(file, {}).dump(value)
+        Sender(file, {}, snapshot.place_finder()).dump(value)
     except Exception as error:  # from the objects' own code
         raise MustStay(f"the experiment cannot be pickled ({error})") from None
     return file.getvalue()
@@ -139,15 +136,18 @@ def _pickle(value: Any, shared: dict[int, Any]) -> bytes:
 
 # ---- on a worker -----------------------------------------------------------------------------------------------------
 
-_load_once = functools.lru_cache(maxsize=1)(pickle.loads)
-
 
 class _Receiver(pickle.Unpickler):
     shared: dict[int, Any]
 
-    def persistent_load(self, pid: int) -> Any:
-        """Return an object that all calls share."""
-        return self.shared[pid]
+    def persistent_load(self, pid: Any) -> Any:
+        """Return an object of a module, or one that all calls share."""
+        return places.value_at(tuple(pid)) if isinstance(pid, list) else self.shared[pid]
+
+
+@functools.lru_cache(maxsize=1)
+def _load_once(common: bytes) -> Any:
+    return _Receiver(io.BytesIO(common)).load()
 
 
 def _call_guarded(common: bytes, pickled: bytes, settings: dict[str, Any], levels: dict[str, int]) -> Any:

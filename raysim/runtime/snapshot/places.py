@@ -27,7 +27,7 @@ def entries(value: Any) -> dict[Any, Any]:
     if issubclass(kind, (ModuleType, type)):
         is_variable = lambda name, each: not name.startswith(("__", "_abc_")) or type(each) in _METHODS
         members = {} if issubclass(kind, enum.EnumMeta) else vars(value)
-        return {name: each for name, each in members.items() if is_variable(name, each)}
+        return {k: v for k, v in members.items() if is_variable(k, v) and not k.startswith("__annotate")}
     if kind in CODE:
         return _entries_of_function(value)
     if issubclass(kind, (dict, list, tuple)):

@@ -13,7 +13,6 @@ import importlib
 import logging
 import operator
 import os
-import re
 import secrets
 import sys
 import warnings
@@ -26,24 +25,21 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from raysim.core.machine import open_files
 from raysim.core.plugin import Plugin
 from raysim.core.warning_categories import ReproducibilityWarning, WarningRecord
+from raysim.engine.machine import torch_settings
 from raysim.engine.machine.allocator import give_back_growth
 from raysim.files import file_paths, kept_inputs
 from raysim.files.kept_inputs import Changed, KeptInputs
 from raysim.runtime.snapshot import places, prints
+from raysim.user_code import environment
 from raysim.user_code.errors import errors_carried
 from raysim.user_code.fingerprint import hash_arrays_once
+from raysim.user_code.record_text import ACCEPT
 from raysim.user_code.sources import Sources
 
 if TYPE_CHECKING:
     from raysim.runtime.snapshot.variables import Variables
 
 Method = TypeVar("Method", bound=Callable[..., Any])
-_OF_MACHINE = re.compile(
-    r"(RAY|CUDA|SLURM|OMP_|MKL_|LD_|PYTHON|TUNE_).*|PATH|HOME|USER|PWD|HOSTNAME|TMPDIR|_"
-)
-"""Environment variables that every process has for itself."""
-_OF_CLOUDS = re.compile(r"(AWS|AZURE|GOOGLE|GCP|GCS|CLOUDSDK|FSSPEC)_.*")
-"""Those that may hold the keys to a cloud. They are never sent; workers on this machine inherit them."""
 
 
 class Snapshot:
@@ -62,6 +58,7 @@ class Snapshot:
         self.arguments = list(sys.argv)
         self.path = [os.path.normpath(os.path.join(self.folder, folder)) for folder in sys.path]
         self.log_level = logging.root.level
+        self.torch_settings = torch_settings.read_settings()
         self.shows_prints = False
 
     def settings(self) -> dict[places.Place, Any]:
@@ -120,8 +117,8 @@ def cautions() -> list[WarningRecord]:
         "on it, set it in its module."
         for name in job.unlike
     ] + [
-        f"{name} changed during the job, and later runs in the same process see the new value. If results depend on "
-        "it, keep it in client.state or pass it as an argument."
+        f"{name} changed during the job, and only the process that changed it sees the new value. If results depend "
+        "on it, keep it in client.state or pass it as an argument."
         for name in sorted(map(places.name_of, changed))
     ]
     return [WarningRecord.of(text, ReproducibilityWarning) for text in texts]
@@ -144,8 +141,8 @@ def taken(root: object, is_single: bool = False) -> Iterator[Snapshot]:
     if is_single and outer and snapshot.sources.used <= outer.snapshot.sources.words:
         yield outer.snapshot
         return
-    named = {name for name in snapshot.sources.words & os.environ.keys() if not _OF_CLOUDS.fullmatch(name)}
-    snapshot.environment = {name: os.environ[name] for name in named if not _OF_MACHINE.fullmatch(name)}
+    snapshot.environment = environment.named_variables(snapshot.sources.words)
+    snapshot.environment |= {name: os.environ[name] for name in (ACCEPT,) if name in os.environ}
     job = _Job(snapshot)
     with job.held as held:
         job.pin_sources()
@@ -182,19 +179,34 @@ def _files_in(objects: list[Any]) -> list[Path]:
 
 def with_snapshot(value: Any, on_ray: bool = True) -> Any:
     """Wrap a value, so that a process joins this thread's job before it unpickles the value."""
-    from raysim.runtime.snapshot.variables import Variables  # imports Ray
-
     job = _STARTED.get() or _joined
     if job is None:
         return value
     snapshot = job.snapshot
-    if snapshot.variables is None and snapshot.sources.loaded:  # a job in one process does not pay for this
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # of objects that dislike being pickled
-            snapshot.variables = Variables(snapshot.sources)
+    _variables_of(snapshot)
+    if job is not _joined and not job.settings:  # a single run, whose actors will miss the program's changes
+        job.settings = snapshot.settings()
     if on_ray and job is not _joined and has_own_code() and not snapshot.shows_prints:
         snapshot.shows_prints = job.held.enter_context(prints.shown(snapshot.name))
     return _Call(operator.getitem, ((_Call(_join, (snapshot, on_ray)), value), 1))
+
+
+def place_finder() -> Callable[[Any], places.Place | None] | None:
+    """Return ``Variables.place_finder`` of this thread's job; None if that sends no variables."""
+    job = _STARTED.get() or _joined
+    variables = job and _variables_of(job.snapshot)
+    return variables.place_finder() if variables else None
+
+
+def _variables_of(snapshot: Snapshot) -> Variables | None:
+    """Return the variables to send. A job in one process does not pay for them."""
+    from raysim.runtime.snapshot.variables import Variables  # imports Ray
+
+    if snapshot.variables is None and snapshot.sources.loaded:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # of objects that dislike being pickled
+            snapshot.variables = Variables(snapshot.sources)
+    return snapshot.variables
 
 
 @dataclass(frozen=True)
@@ -222,6 +234,7 @@ def _join(snapshot: Snapshot, on_ray: bool) -> None:
     elif snapshot.sources.words:
         gc.freeze()  # the search for open files, after each run, skips the objects of libraries
     job = _joined = _Job(snapshot)
+    torch_settings.apply_settings(snapshot.torch_settings)
     if not has_own_code():
         return
     open_files.complete_at_exit()
@@ -236,6 +249,7 @@ def _join(snapshot: Snapshot, on_ray: bool) -> None:
         prints.send_to(snapshot.name)
     if snapshot.log_level == logging.INFO:  # at DEBUG, libraries would flood the logs of Ray
         logging.basicConfig(level=logging.INFO)
+    torch_settings.apply_settings(snapshot.torch_settings)  # the program may have undone what an import sets
     try:
         job.unlike = snapshot.variables.restore() if snapshot.variables else []
     except Changed as error:

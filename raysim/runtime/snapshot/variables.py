@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import dis
+import enum
+import functools
 import hashlib
 import io
 import os
@@ -17,7 +19,7 @@ import re
 import sys
 import tempfile
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from multiprocessing.connection import Connection
 from pathlib import PurePath
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType, NoneType
@@ -25,9 +27,12 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import torch
+from torch.utils.data import DataLoader, Dataset
 
+from raysim.core.plugin import Plugin
 from raysim.files.kept_inputs import Changed, Limited
-from raysim.runtime.actors.transport import Pickler
+from raysim.runtime.actors.pickler import Pickler
+from raysim.runtime.snapshot.gpu_questions import computed_from_gpus
 from raysim.runtime.snapshot.places import CODE, Place, assign, entries, name_of, value_at
 from raysim.user_code.fingerprint import fingerprint
 from raysim.user_code.import_paths import is_own, is_own_file, path_of
@@ -38,6 +43,8 @@ SMALL = 1 << 16
 MOST_OBJECTS = 1_000_000  # in a variable that is sent
 _PLAIN = (NoneType, bool, int, float, str, bytes, tuple, frozenset, CodeType, ModuleType, *CODE)
 _CONSTANT = (*_PLAIN, BuiltinFunctionType, np.dtype, PurePath, torch.device)
+MOST_PLACES = 10_000
+_COPIED = (torch.nn.Module, Dataset, DataLoader, Plugin, enum.Enum)
 _HANDLES = (io.IOBase, Connection, weakref.finalize, np.memmap)  # their pickles would be something else
 
 
@@ -54,6 +61,7 @@ class Variables:
     def __init__(self, sources: Sources) -> None:
         self._modules = sources.loaded
         self._machine = _machine(self._modules)
+        self._texts = tuple(sources.files[name][1] for name in self._modules)
         self._has_gpu = torch.cuda.is_available()
         self._groups: list[_Group] = []
         self._unsent: dict[Place, tuple[str, bool]] = {}  # each with its mark, and whether it is large
@@ -63,6 +71,26 @@ class Variables:
             file = io.BytesIO()
             _Sender(file, libraries).dump([value_at(place) for place in places])
             self._groups.append(_Group({place: digests[place].value for place in places}, file.getvalue()))
+        self._digests = {place: digest.value for place, digest in digests.items()}  # in this process
+        self._places = _places_of_objects(digests)
+
+    def place_finder(self) -> Callable[[Any], Place | None]:
+        """Return a function that gives the place of an object which all processes have there, and else None.
+
+        An experiment refers to such an object by its place. A copy would change the result of ``mode is modes.FAST``.
+        """
+        places = {id(value_at(place)): (place, variable) for place, variable in reversed(self._places)}
+        libraries = functools.cache(_objects_of_libraries)
+
+        @functools.cache
+        def is_unchanged(variable: Place) -> bool:
+            return _Digest(value_at(variable), libraries(), LARGEST).value == self._digests[variable]
+
+        def find(value: Any) -> Place | None:
+            found = places.get(id(value))
+            return found[0] if found and value is not None and is_unchanged(found[1]) else None
+
+        return find
 
     def _survey(self, sources: Sources, libraries: dict[int, str]) -> dict[Place, _Digest]:
         """Return the digests of all that can be sent. Of other values the parts are tried."""
@@ -111,6 +139,7 @@ class Variables:
                 unlike += places
                 continue
             unlike += [place for place in places if not self._set(place, values[place])]
+            self._digests |= {place: _Digest(value_at(place), libraries, LARGEST).value for place in places}
         return sorted({name_of(place[:2]) for place in (*unlike, *unfilled)})
 
     def _compare_unsent(self) -> tuple[list[Place], set[Place]]:
@@ -155,7 +184,7 @@ class Variables:
                 like = own if isinstance(own, torch.Tensor) else next(own.parameters(), torch.empty(0))
                 return sent.to(like.device)
             is_device = isinstance(sent, (str, torch.device)) and re.fullmatch(r"cpu|cuda(:\d+)?", str(sent))
-            if is_device or (isinstance(sent, int) and re.search("cuda|gpu", str(place[-1]).lower())):
+            if is_device or (isinstance(sent, int) and place[-1] in computed_from_gpus(self._texts)):
                 return own
         if isinstance(sent, (int, str, PurePath)) and sent != own:
             return own if _is_counterpart(str(own), str(sent), self._machine, self._modules) else sent
@@ -163,6 +192,23 @@ class Variables:
             if (fitting := self._for_this_machine((*place, key), part)) is not part:
                 assign(sent, key, fitting)
         return sent
+
+
+def _places_of_objects(variables: Iterable[Place]) -> list[tuple[Place, Place]]:
+    """Return where the objects in some variables are, each with its variable. Runs copy networks and data anyway."""
+    found: dict[int, tuple[Place, Place]] = {}
+    left = [(place, place, value_at(place)) for place in sorted(variables, key=len)]
+    for place, variable, value in left:
+        kind = type(value)
+        is_dense = kind is np.ndarray or (kind is torch.Tensor and value.layout == torch.strided)
+        is_large = issubclass(kind, (np.ndarray, torch.Tensor)) and not (is_dense and value.nbytes <= SMALL)
+        if id(value) in found or is_large or issubclass(kind, _COPIED) or len(found) > MOST_PLACES:
+            continue
+        if not issubclass(kind, _CONSTANT):
+            found[id(value)] = place, variable
+        if kind is tuple or id(value) in found:
+            left += [((*place, key), variable, part) for key, part in entries(value).items()]
+    return list(found.values())
 
 
 def _machine(modules: list[str]) -> list[str]:

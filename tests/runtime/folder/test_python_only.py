@@ -125,7 +125,7 @@ def test_folders_with_fingerprints_of_an_earlier_version_are_accepted(tmp_path, 
     for file in tmp_path.rglob("experiment.yaml"):
         text = file.read_text()
         assert "code:" in text
-        file.write_text(re.sub("code:[0-9a-f]{16}", "0123456789abcdef", text))
+        file.write_text(re.sub(r"code:[0-9a-f]{16}(\s+uses:[\w.=,]*)?", "0123456789abcdef", text))
     assert_equal(finished[1], study().run(tmp_path).runs)
     with refused("data"):
         study(data=arrays(X + 1)).run(tmp_path)

@@ -48,7 +48,7 @@ def define(setup, statement):
         ("", "act.calls = 1", "act.calls"),
         ("class A: n = 0", "A.n += 1", "A.n"),
         ("class A: pass\nx = A()", "x.n = 1", "A.n"),
-        ("class A: __slots__ = 'n'\nx = A()", "x.n = 1", "x"),
+        ("class A: __slots__ = 'n'\nx = A()", "x.n = 1", "A.n"),
         ("x = types.ModuleType('typed'); x.log = []", "x.log.append(1)", "typed.log"),
         (
             "x = torch.nn.ReLU(); y = []; x.register_forward_hook(lambda *_: y.append(1))",

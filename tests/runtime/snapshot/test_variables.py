@@ -109,3 +109,16 @@ def test_a_process_keeps_its_own_device(module, monkeypatch):
     new = module(text)
     kept.restore()
     assert (new.USE_CUDA, new.ARGS) == (True, {"on": "cuda", "lr": 1})
+
+
+def test_a_name_says_nothing_of_what_a_variable_is_computed_from(module, monkeypatch):
+    text = "import torch\nBATCH_PER_GPU, USE_GPU = 8, False\n"
+    text += "def probe(): return torch.cuda.is_available()\nFAST = probe()"
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    old = module(text)
+    old.BATCH_PER_GPU, old.USE_GPU = 64, True
+    kept = sent(old)
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
+    new = module(text)
+    assert not kept.restore()
+    assert (new.BATCH_PER_GPU, new.USE_GPU, new.FAST) == (64, True, False)
