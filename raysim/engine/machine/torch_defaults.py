@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -29,6 +30,7 @@ def torch_defaults() -> Iterator[None]:
             torch.inference_mode(False) if inference else contextlib.nullcontext(),
             _without_default_device(),
             _without_autocast(),
+            _with_denormals(),
         ):
             yield
     finally:
@@ -59,6 +61,19 @@ def _without_autocast() -> Iterator[None]:
         for _ in range(depth):
             torch.autocast_increment_nesting()
         _set_autocast(before)
+
+
+@contextlib.contextmanager
+def _with_denormals() -> Iterator[None]:
+    """Suspend ``torch.set_flush_denormal``, which holds for one thread, and so for only some of a run's work."""
+    if sys.float_info.min / 2 != 0:
+        yield
+        return
+    torch.set_flush_denormal(False)
+    try:
+        yield
+    finally:
+        torch.set_flush_denormal(True)
 
 
 def _set_autocast(settings: dict[str, tuple[bool, torch.dtype]]) -> None:
