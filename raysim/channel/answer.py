@@ -134,6 +134,7 @@ def run_block(
             record(parts, cohort, exchange)
         cohort.delivered(parts)  # clients learn what the server will receive
         parts, moved = cohort.running.put_into(parts)  # statistics of batch normalisation
+        cohort.work.returns_model = cohort.running.returns_model
         parts = (
             reduce(parts, cohort, exchange.reduce) if group_C is None else _by_group(parts, cohort, group_C)
         )

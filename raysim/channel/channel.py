@@ -29,6 +29,7 @@ class Channel:
         group_N: the group whose server each client exchanges with, from 0; None if there is a single server.
         kinds: the columns that each client has; None if all have the whole row.
         own_rule: the rule is the user's, and so may change a tensor in place after it has sent it.
+        by_id: the rule sees its clients by increasing id; see ``at_server/in_id_order.py``.
     """
 
     seed: int = 0
@@ -40,6 +41,7 @@ class Channel:
     group_N: np.ndarray | None = field(default=None, compare=False)
     kinds: Kinds | None = field(default=None, compare=False)
     own_rule: bool = False
+    by_id: bool = False
 
     @functools.cached_property
     def sizes_G(self) -> np.ndarray:

@@ -367,7 +367,7 @@ class Clients(Ledger):
             raise ConfigError(f"Clients.module needs one row [{self._P}], got {list(x_P.shape)}.")
         module, network, layout = self.model
         self.evaluates = True
-        x_P = x_P.cpu()
+        x_P = self._with_statistics(x_P.cpu())
         if isinstance(layout, PersonalLayers):
             own_K = self.mean(personal_parameters, uniform=True, measure=True)
             x_P = layout.join_rows(x_P, own_K[None])[0]
@@ -380,7 +380,15 @@ class Clients(Ledger):
 
     def server_model(self, x_P: Tensor) -> ServerModel:
         """A new network with these parameters for the server to call and train, on the CPU and in simulated time."""
-        return self._on_cpu.server_model(x_P)
+        return self._on_cpu.server_model(self._with_statistics(x_P))
+
+    def _with_statistics(self, value: Any) -> Any:
+        """Return models, [P] or [C, P], as ``ServerStatistics.complete`` does, and other values as they are."""
+        is_model = isinstance(value, Tensor) and value.shape[-1:] == (self._P,) and value.dim() <= 2
+        if not (self.statistics and self._channel.own_rule and is_model and value.is_cpu and value.numel()):
+            return value
+        complete = self.statistics.complete
+        return complete(value) if value.dim() == 1 else torch.stack([complete(x_P) for x_P in value])
 
     def on_gpu(self, function: Callable[..., Any], *values: Any) -> Any:
         """Return ``function(side, *values)``, which trains at the server: on the run's GPU if it has one.
@@ -390,6 +398,7 @@ class Clients(Ledger):
         actor, and again on the CPU if the GPU has no room, so it must change nothing outside itself.
         """
         fleet: Any = self.fleet
+        values = tuple(map(self._with_statistics, values))
         if getattr(fleet, "has_gpu", False):
             if answer := fleet.on_gpu(replace(self._progress), function, *values):
                 result, progress, counted = answer

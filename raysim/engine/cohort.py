@@ -496,8 +496,8 @@ class Cohort:
         return x_CP if total_P is None else total_P
 
     def _memory_to_train_in(self, is_summed: bool) -> Tensor:
-        """Return the host's buffer, unless the user's function may still hold it, or its one row becomes a sum."""
-        if (self._trains and self.own) or (is_summed and len(self) == 1):
+        """Return the host's buffer, unless the user's function may keep the result, or its one row becomes a sum."""
+        if self.own or (is_summed and len(self) == 1):
             return vectors.empty(torch.empty(0, device=self.device), (len(self), self.host.network.P))
         return self.host.buffer(len(self))
 

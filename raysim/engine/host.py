@@ -64,6 +64,8 @@ TOO_MUCH_DATA = (
 class ClientError(RuntimeError):
     """Code that ran for a client failed. The message names the client and the round, and has the original traceback."""
 
+    is_about_input = True
+
 
 @dataclass
 class Setup:

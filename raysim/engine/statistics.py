@@ -37,6 +37,9 @@ class BlockStatistics:
         self._moved_CS: Tensor | None = None
         self._trained = False
         self._end_CS: Tensor | None = None  # after the last training
+        self._has_other_start = False  # than the global model's statistics
+        self.returns_model = False
+        """True once ``put_into`` has found the trained model in the place of the changes."""
         self.in_phases = False
         """True once a rule trains in phases, whose changes add up if each begins where the last one ended."""
         self._counted: set[tuple[int | None, int | None]] = set()  # (model that clients keep, step)
@@ -81,6 +84,9 @@ class BlockStatistics:
             self._end_CS = x_CP[:, self._last].clone()
             self._moved_CS = self._end_CS - (start[..., self._last] if before_CS is None else before_CS)
             self._trained = True
+            if before_CS is None:
+                start_S = start[..., self._last]
+                self._has_other_start = bool(start_S.any()) and not bool((start_S == self._begun).all())
 
     def update(self, start: Tensor, change: Callable[[Tensor], Tensor]) -> Tensor:
         """Return ``change(start)``, [C, P], with zeros in place of the changes of the server's statistics."""
@@ -153,5 +159,11 @@ class BlockStatistics:
         if not places:
             return parts, None
         place = min(places, key=lambda place: self._state.holds(parts[place]))
-        part = torch.cat([self._layout.trained(parts[place]), self._moved_CS], 1)
+        moved_CS = self._moved_CS
+        if self._end_CS is not None and self._begun is not None:
+            last_CS = parts[place][:, self._last]
+            self.returns_model = torch.allclose(last_CS, self._end_CS.to(last_CS), 0, 0, equal_nan=True)
+            if self.returns_model and self._has_other_start:
+                moved_CS = self._end_CS - self._begun
+        part = torch.cat([self._layout.trained(parts[place]), moved_CS], 1)
         return (*parts[:place], part, *parts[place + 1 :]), place

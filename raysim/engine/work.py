@@ -69,6 +69,7 @@ class Work:
         skipped_4C: what single clients have left out, which the server adds (see ``skipping.py``); None for nothing.
         evaluates: whether a network may have run in evaluation mode, and so read its running statistics.
         reads_optimizer: whether the user's client function names the local optimiser itself.
+        returns_model: whether the part of its result that carries running statistics is the trained model.
     """
 
     rounds: float = 0
@@ -82,6 +83,7 @@ class Work:
     skipped_4C: np.ndarray | None = None
     evaluates: bool = False
     reads_optimizer: bool = False
+    returns_model: bool = False
 
     @property
     def trains(self) -> bool:

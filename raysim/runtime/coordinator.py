@@ -20,6 +20,7 @@ from torch import Tensor
 
 from raysim.channel.arrivals import Arrivals
 from raysim.channel.at_server.by_kind import with_unheld_weights
+from raysim.channel.at_server.in_id_order import as_rule_sees
 from raysim.channel.clients import Clients
 from raysim.channel.groups import top_bits
 from raysim.clock.kinds import NoMoreRounds
@@ -298,7 +299,8 @@ class Coordinator:
             if isinstance(clients, Clients):
                 clients.given = given.x_or_deferred, dict(given.state.rule)
         with self._stepper.in_use():
-            with self._guarantee.watch_clients(clients) as watched:
+            seen = as_rule_sees(clients, self.ready.channel.by_id)
+            with self._guarantee.watch_clients(seen) as watched:
                 after = self._rule.round(cast("Any", watched), given)
             _require_server(self._rule, begun, after)
             if self.ready.kinds and isinstance(clients, Clients) and clients.sent_models:

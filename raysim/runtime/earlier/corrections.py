@@ -22,6 +22,7 @@ from raysim.channel.abstaining import innermost
 from raysim.core import streams
 from raysim.core.losses import Standardized
 from raysim.core.plugin import Plugin
+from raysim.core.traits import trait
 from raysim.core.warning_categories import ReproducibilityWarning
 from raysim.data.augmentations.augmentation import Augmented
 from raysim.devices import Barrier
@@ -60,6 +61,8 @@ from raysim.runtime.earlier.format_7_own_parts import wrong_in_format_7
 from raysim.runtime.earlier.reader_corrections import wrong_augmentation_in_format_4
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import Origin
+from raysim.user_code.bytecode import use_of
+from raysim.user_code.saved_variables import SavedVariables
 
 if TYPE_CHECKING:
     from raysim.clock.devices import Devices
@@ -93,7 +96,7 @@ def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> 
         *(wrong_in_format_5(ready) if format < 6 else ()),
         *(wrong_in_format_6(ready) if format < 7 else ()),
         *(wrong_in_format_7(ready.simulation, ready.network.statistics > 0) if format < 8 else ()),
-        *(wrong_in_format_8(ready.simulation.rule) if format < 9 else ()),
+        *(wrong_in_format_8(ready.simulation.rule, ready.statistics > 0) if format < 9 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -121,8 +124,15 @@ def wrong_in_format_5(ready: Prepared) -> Iterator[str]:
     yield from wrong_rules_in_format_5(ready)
 
 
-def wrong_in_format_8(rule: Rule) -> Iterator[str]:
+def wrong_in_format_8(rule: Rule, has_statistics: bool = False) -> Iterator[str]:
     """Yield what the releases up to format 8 got wrong. Only an ``arrive`` that branches can ignore some results."""
+    names = {
+        name for function in SavedVariables(type(rule)).functions for name in use_of(function.__code__).names
+    }
+    if names & {"mix", "neighbours"} and names & {"weights", "weighted"} and "ids" not in names:
+        yield "clients.weights had another order than the rows of a mixing matrix"
+    if has_statistics and not trait(rule, "several_models") and names & {"server_model", "module", "train"}:
+        yield "the clients' models reached the rule without their running statistics, if it asked for them"
     arrive = getattr(rule, "arrive", None)
     if not isinstance(arrive, MethodType) or arrive.__module__.startswith("raysim."):
         return

@@ -257,7 +257,7 @@ class Rounds:
             and not ready.channel.protects
             and not trait(rule, "several_models")
         ):
-            statistics = ServerStatistics(server.x_P[-ready.statistics :])
+            statistics = ServerStatistics(server.x_P, ready.statistics, ready.channel.own_rule)
         options = {"statistics": statistics, "recording": self.recording} | options
         if plan.expected and kind is Clients:
             kind = cast("Callable[..., C]", SecretCohort)

@@ -12,6 +12,7 @@ from dataclasses import replace
 import numpy as np
 
 from raysim.channel.arrivals import Arrivals
+from raysim.channel.at_server.in_id_order import as_rule_sees
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import Fleet
 from raysim.clock.client_times import ClientTimes
@@ -83,7 +84,8 @@ class TimedRounds(Rounds):
 
         def begin_round(clients: Clients) -> None:
             given = Server(server.x_or_deferred, server.round, server.state, ready.statistics)
-            sim.rule.round(clients, copy_server(given, with_state=True) if ready.channel.own_rule else given)
+            given = copy_server(given, with_state=True) if ready.channel.own_rule else given
+            sim.rule.round(as_rule_sees(clients, ready.channel.by_id), given)
 
         begun = up_to_first_message(begin_round, begin_clients, plan)
         assert begun.clock is not None
