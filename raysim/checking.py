@@ -16,7 +16,7 @@ from raysim.simulation import Simulation
 
 @dataclass(frozen=True, repr=False)
 class CheckReport:
-    """The result of ``check``. It is true if no law is broken.
+    """The result of ``check``. It is true if no law is broken, unless none could be tried.
 
     Args:
         findings: one for each law.
@@ -31,8 +31,14 @@ class CheckReport:
         """The findings of the laws that are broken."""
         return [finding for finding in self.findings if finding.status == "broken"]
 
+    @property
+    def obstacle(self) -> str:
+        """Why no law could be tried, such as a run that diverges; "" if one was."""
+        is_tried = any(finding.status != "not tried" for finding in self.findings)
+        return "" if is_tried else next((finding.evidence for finding in self.findings), "all are skipped")
+
     def __bool__(self) -> bool:
-        return not self.broken
+        return not self.broken and not self.obstacle
 
     def __repr__(self) -> str:
         return "\n".join([*map(str, self.findings), *(f"Warning: {text}" for text in self.warnings)])
@@ -54,7 +60,7 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
         ``cure``, and ``warnings`` has those of the rounds.
 
     Raises:
-        ConfigError: a law is broken. The message names the law, the part and the cure.
+        ConfigError: a law is broken, or none could be tried. The message names the law, the part and the cure.
     """
     if not isinstance(simulation, Simulation):
         raise ConfigError(
@@ -68,9 +74,14 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
         )
     variables = variables_of([simulation])
     with leave_no_trace(variables):
-        specimen = Specimen.of(simulation, variables)
+        specimen = Specimen.with_own_steps(simulation, variables)
         findings = tuple(try_laws(specimen, {name: law for name, law in laws.items() if name not in skipped}))
     report = CheckReport(findings, tuple(specimen.warnings))
+    if raises and report.obstacle:
+        raise ConfigError(
+            f"raysim.check could try no law: {report.obstacle}. If a run has values that are not finite, look for a "
+            "division by zero in its first round, or lower the learning rate."
+        )
     if raises and not report:
         raise ConfigError("\n".join(map(str, report.broken)))
     return report

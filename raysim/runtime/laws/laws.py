@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-import ast
-import contextlib
-import inspect
-import re
 import tempfile
-import textwrap
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -24,8 +19,9 @@ from raysim.network.copying import copy_network
 from raysim.optimizers import SGD
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.laws.comparing import MODEL, clear_difference, exact_difference
+from raysim.runtime.laws.dropped_state import StateTrace
 from raysim.runtime.laws.playing import play_interrupted
-from raysim.runtime.laws.specimen import ROUNDS, ROWS, FewExamples, Specimen, observe
+from raysim.runtime.laws.specimen import ROUNDS, STATE, FewExamples, Specimen, observe
 from raysim.selection import Uniform
 
 
@@ -45,12 +41,14 @@ BY_CLIENT = (
     "A client's result depends on the other rows of its block. Reduce along the last axis, as in "
     ".norm(dim=-1, keepdim=True), and use torch.where or where= instead of an if. Or set execution.block=1."
 )
-_ROLE = re.compile(r"\bids(_C)?\b.*(%|//|[<>]|[!=]=)|%.*\bids(_C)?\b")
-"""A line that gives clients roles by their ids."""
 
 
 def _breach(setting: str, difference: str, cure: str) -> Breach | None:
     return Breach(f"{setting}, {difference}", cure) if difference else None
+
+
+def _is_state(name: str) -> bool:
+    return name.startswith(STATE.partition("{")[0])
 
 
 def repeats(specimen: Specimen) -> Breach | None:
@@ -102,7 +100,6 @@ def ignores_ids(specimen: Specimen) -> Breach | str | None:
     sim = specimen.simulation
     ready = specimen.ready
     is_placed = any(clients.gossips for clients in specimen.cohorts) or getattr(sim.rule, "groups", 1) != 1
-    is_placed |= any(_ROLE.search(_source_of(function)) for function in specimen.variables.functions)
     if is_placed or ready.kinds or ready.times or any(hasattr(part, "hostile") for part in sim.uplink):
         return "a client's number decides its neighbours, group, device or role"
     if not isinstance(sim.partition, FewExamples):
@@ -114,7 +111,12 @@ def ignores_ids(specimen: Specimen) -> Breach | str | None:
         other = specimen.prepare(sim.replaced({"partition.shift": 2}))
     except ConfigError:
         return "the experiment needs random batches or cohorts"
-    difference = clear_difference(*(specimen.runner(each, MODEL.__eq__) for each in (plain, other)))
+    counts = lambda name: name == MODEL or _is_state(name)
+    difference = clear_difference(specimen.runner(plain, counts), specimen.runner(other, counts))
+    # A method may give ids a meaning, or depend on an order. Only a mix-up of the two changes with both.
+    by_id = replace(plain, channel=replace(plain.channel, by_id=True))
+    if difference and not clear_difference(specimen.runner(plain, counts), specimen.runner(by_id, counts)):
+        return "the method gives the clients' ids a meaning"
     seed = sim.seed + 1
     reseeded = replace(
         plain, setup=replace(plain.setup, seed=seed), channel=replace(plain.channel, seed=seed)
@@ -186,18 +188,16 @@ def ignores_probes(specimen: Specimen) -> Breach | str | None:
 
 def writes_results(specimen: Specimen) -> Breach | None:
     """Weights and state change where the code means to change them."""
+    trace = StateTrace(specimen.variables.functions)
+    if specimen.variables.functions:
+        with trace.following():
+            specimen.run(specimen.ready, watch=lambda _, before, after: trace.note_server(after))
     first, last = specimen.first_rows, specimen.last_rows
-    still = [name for name, rows in first.items() if torch.equal(rows, last[name])]
-    for function in specimen.variables.functions:
-        for variable, name in _rebound_rows(function):
-            if any(each == ROWS.format(name) or each.endswith(f".{name}'") for each in still):
-                return Breach(
-                    f"{ROWS.format(name)} never changes, since {function.__name__} only assigns to '{variable}'",
-                    f"Write into the rows, as in {variable}.copy_(new) or {variable} += change.",
-                )
-    has_moved = specimen.expected[MODEL].any() or any(
-        "'optimizer" not in name for name in first.keys() - still
-    )
+    moved = [name for name, rows in first.items() if not torch.equal(rows, last[name])]
+    if dropped := trace.find_dropped(moved):
+        return Breach(*dropped)
+    moved += [name for name, value in specimen.expected.items() if _is_state(name) and value.any()]
+    has_moved = specimen.expected[MODEL].any() or any("'optimizer" not in name for name in moved)
     if (
         has_moved
         or not specimen.variables.functions
@@ -210,38 +210,16 @@ def writes_results(specimen: Specimen) -> Breach | None:
     )
 
 
-def _source_of(function: Callable[..., object]) -> str:
-    try:
-        return textwrap.dedent(inspect.getsource(function))
-    except OSError:  # typed in
-        return ""
-
-
-def _rebound_rows(function: Callable[..., object]) -> Iterator[tuple[str, str]]:
-    """Yield each variable that first holds kept rows and is then assigned again, with the name of the rows."""
-    with contextlib.suppress(SyntaxError):  # a lambda within a line
-        held: dict[str, str] = {}
-        for node in ast.walk(ast.parse(_source_of(function))):
-            match node:
-                case ast.Assign(
-                    [ast.Name(variable)],
-                    ast.Call(ast.Attribute(_, "rows" | "memory"), [ast.Constant(str(name)), *_]),
-                ):
-                    held[variable] = name
-                case ast.Assign([ast.Name(variable)]) if variable in held:
-                    yield variable, held[variable]
-
-
 def mixes_evenly(specimen: Specimen) -> Breach | str | None:
-    """The columns of a topology's matrices sum to 1, and so do the rows unless it is ``one_way``."""
+    """The rows of a topology's matrices sum to 1; or the columns, if it is ``one_way``."""
     graphs = [part for part in vars(specimen.ready.simulation.rule).values() if isinstance(part, Topology)]
     for graph in graphs:
         for round in range(ROUNDS):
             matrix = graph.mixing(specimen.ready.shards.number, round)
-            for axis, line in enumerate(["column"] if graph.one_way else ["column", "row"]):
-                if not np.allclose(matrix.sum(axis), 1):
-                    cure = "Use weights whose rows and columns sum to 1, such as Metropolis weights."
-                    return Breach(f"a {line} of the mixing matrix of round {round} does not sum to 1", cure)
+            axis, line = (0, "column") if graph.one_way else (1, "row")
+            if not np.allclose(matrix.sum(axis), 1):
+                cure = "Use weights whose rows and columns sum to 1, such as Metropolis weights."
+                return Breach(f"a {line} of the mixing matrix of round {round} does not sum to 1", cure)
     return None if graphs else "the rule has no topology"
 
 

@@ -16,7 +16,7 @@ from raysim.rule import Rule
 from raysim.runtime.laws.laws import describe_error
 from raysim.runtime.laws.specimen import Specimen, leave_no_trace, variables_of
 from raysim.simulation import Simulation
-from raysim.user_code.fingerprint import codes_in
+from raysim.user_code.bytecode import codes_in
 from raysim.user_code.saved_variables import SavedVariables
 
 _OF_CPU = re.compile(r"torch|np|numpy|scipy|cpu|streams|\w+_C")

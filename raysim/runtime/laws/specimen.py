@@ -42,12 +42,15 @@ from raysim.user_code.saved_variables import SavedVariables
 
 ROUNDS = 4
 STEPS = 3
+MOST_STEPS = 32
+AFFORDABLE = 5e10  # operations in a run, a few seconds
 BATCH = 8
 SIZES = (20, 30, 13, 23, 15, 28)
 """The most examples of each client: unequal numbers of batches, and not in the order of their ids."""
 METHOD = ("rule", "local", "loss", "uplink", "downlink", "selection", "probes", "devices", "waiting")
 """The fields of an experiment whose parts run in its rounds."""
 ROWS = "the clients' state {!r}"
+STATE = "the server's state {!r}"
 
 
 class TooLarge(ConfigError):
@@ -211,6 +214,24 @@ class Specimen:
                 return specimen
         raise AssertionError("the last level returns or raises")
 
+    @classmethod
+    def with_own_steps(cls, sim: Simulation, variables: SavedVariables) -> Specimen:
+        """Return the smallest copy that takes as many local steps as the experiment, if that is affordable."""
+        specimen = cls.of(sim, variables)
+        steps = sim.local.steps or specimen.steps_of_epochs(sim)
+        if specimen.level or steps <= STEPS + sim.local.head_steps or sim.local.train:
+            return specimen
+        small = specimen.simulation
+        with contextlib.suppress(Exception):  # it is too large, or its parts need epochs
+            local = replace(small.local, steps=min(steps, MOST_STEPS), epochs=None)
+            return cls(small.replaced(local=local), variables, AFFORDABLE)
+        return specimen
+
+    def steps_of_epochs(self, sim: Simulation) -> int:
+        """Return about how many steps a client of the whole experiment takes in its epochs."""
+        size = len(self.ready.setup.dataset.y_train) // getattr(sim.partition, "clients", 1)
+        return (sim.local.epochs or 1) * -(-size // (sim.local.batch_size or max(size, 1)))
+
     def prepare(self, simulation: Simulation) -> Prepared:
         """Prepare a variant of the small experiment."""
         self.variables.restore()
@@ -236,11 +257,27 @@ class Specimen:
 
 
 def observe(ready: Prepared, fleet: LocalFleet, played: Play, initial_P: torch.Tensor) -> Observed:
-    """Return the change of the trained weights, the clients' state, and the metrics."""
+    """Return the change of the trained weights, the state of clients and server, and the metrics."""
     rows = observe_rows(fleet.host.rows, np.arange(ready.shards.number))
+    rows |= observe_server(played.server, initial_P, ready.statistics)
     return (
         {MODEL: ready.layout.trained(played.server.x_P - initial_P)} | rows | observe_metrics(played.rounds)
     )
+
+
+def observe_server(server: Server, initial_P: torch.Tensor, statistics: int) -> Observed:
+    """Return the floats in a rule's state, sorted, so that the order of clients in them does not matter.
+
+    Of models only the change counts, or their size would hide a difference.
+    """
+    found = {}
+    for name, value in server.state.rule.items():
+        if isinstance(value, torch.Tensor) and value.is_floating_point() and value.layout == torch.strided:
+            value = value.detach().cpu()
+            if value.shape[-1:] == initial_P.shape:
+                value = min(value, value - initial_P, key=torch.norm)[..., : len(initial_P) - statistics]
+            found[STATE.format(name)] = value.flatten().sort().values
+    return found
 
 
 def observe_rows(store: RowStore, ids: np.ndarray) -> Observed:

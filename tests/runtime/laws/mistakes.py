@@ -134,7 +134,7 @@ class Counted(parts.Probe):
 class Lopsided(parts.Topology):
     def mixing(self, clients, round):
         links = np.eye(clients) + np.eye(clients, k=1) + np.eye(clients, k=-1)
-        return csr_array(links / links.sum(1, keepdims=True))
+        return csr_array(links / 3)
 
 
 RIGHT = sending(right_update, stacked=True)
