@@ -7,13 +7,14 @@ Learning Models, 2019, https://arxiv.org/abs/1905.10395
 for a fixed time. They use Nesterov's momentum and pulls of 0.1; EASGD meets at the same moments, with β = 0.43. On the
 authors' poster the two end level with four workers, and LSGD leads early with 16.
 
-**Ours** is the same with an MLP, 16,000 images of 8 × 8 pixels, batches of 32 and 25 to 50 epochs. Each method gets six
-trials for its learning rate. Bits count both directions. Two more experiments, with eight trials each, put 16 workers
-in four machines with slow links, and let eight workers recover a matrix whose optima are symmetric.
+**Ours** is the same with an MLP, 16,000 images of 8 × 8 pixels, batches of 32 and 25 to 50 epochs. Each method gets ten
+trials with four workers, and six with 16. Bits count both directions. Two more experiments put 16 workers in four
+machines with slow links (8 trials), and let eight workers recover a matrix whose optima are symmetric (18 trials).
 
-Result: With the settings found, we see the pattern of the poster. With four workers LSGD ends 0.4 points behind EASGD,
-and with 16 it leads by 1.5 points early and 0.7 at the end. Four leaders are 1.3 points ahead of one. But so few trials
-cannot rule out better settings, so every claim stays inconclusive.
+Result: With the settings found, we see the pattern of the poster. With four workers LSGD ends level with EASGD, and
+with 16 it leads by 1.5 points early and 0.7 at the end. Four leaders are 1.3 points ahead of one. The seeds agree on
+these leads, but even after ten trials the tuning variance spans 3 points. So only the lead over DOWNPOUR at equal bits
+is decided.
 """
 
 from pathlib import Path

@@ -8,9 +8,9 @@ trials for its constant learning rate and its momentum, and MaSS for α and κ. 
 momentum, and is tuned on ten seeds.
 
 Result: On least squares, MaSS needs 57 % of SGD's steps, and Nesterov does best without momentum, as the paper
-predicts. On this small network, MaSS, Nesterov and three of SGD's five seeds end at training losses of 2e-5 to 5e-5.
-Adam's is over 100 times as high, but its trials vary too much to rule out better settings. The authors' own figure for
-MNIST also shows no lead over SGD and Nesterov in the first 25 epochs.
+predicts. On MNIST, tuning chooses α = κ = 1, which makes MaSS plain SGD, so we see no lead. The final loss depends on
+when a seed reaches an exact fit; Adam's stays far higher. The authors' own figure for MNIST also shows no lead over SGD
+and Nesterov in the first 25 epochs.
 """
 
 from pathlib import Path

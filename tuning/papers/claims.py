@@ -75,7 +75,7 @@ class Claim:
         seed's number is infinite, the interval reaches from the lowest seed to the highest. For curves that are
         averaged first, the spread is that of the jackknife, which leaves out one seed at a time.
 
-        The verdict on tuned runs needs a wider interval, which adds the luck of tuning as a variance. If tuned
+        The verdict on tuned runs needs a wider interval, which adds the tuning variance. If tuned
         settings fail on a new seed, that speaks against them and not against the method, so it holds all numbers.
 
         Args:
@@ -150,7 +150,7 @@ class Finding:
         value: mean over seeds.
         low: lower end of its interval.
         high: upper end.
-        with_tuning: the interval that also covers the luck of tuning; None if that would not change the number.
+        with_tuning: the interval that also covers the tuning variance; None if that would not change the number.
     """
 
     claim: Claim

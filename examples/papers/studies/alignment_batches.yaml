@@ -13,5 +13,5 @@ study:
     large batches: {}
     GradAlign: {rule: {name: GradAlign, beta: 0.05}}
     small batches: {cohort: 1, local.optimizer.lr: 0.1, rounds: 4000, evaluate_every: 200}
-  tune: {trials: 6, recheck: 0, metric: accuracy}
+  tune: {trials: 10, metric: accuracy, at: {last: 3}}   # one evaluation flatters an unstable learning rate
   plot: {metric: accuracy}

@@ -11,4 +11,4 @@ study:
     LGD: {rule: {name: paper_tasks:LGD, pull: 0.1, score: full}}
     EAGD: {rule: {name: paper_tasks:EAGD, alpha: 0.1}}
   target: {loss: 0.001}
-  tune: {trials: 8, seeds: 5, recheck: 0}   # with few seeds, unstable settings win by luck
+  tune: {trials: 18, seeds: 5, recheck: 0}   # with few seeds, unstable settings win by luck
