@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING, Annotated, Any
@@ -162,13 +163,39 @@ def runs(address: Address = None) -> None:
 
 
 def status(run: IdOrUrl, address: Address = None) -> None:
-    """Show a run's status, metrics and how to resume it."""
+    """Show the status and result of a run or study, and how to resume it."""
     from raysim.service import states
     from raysim.stored.storage import is_url
 
+    has_cluster = bool(address or os.environ.get("RAYSIM_ADDRESS"))
+    if not is_url(run) and ("/" in run or not has_cluster) and Path(run).is_dir():
+        typer.echo("\n".join(_status_of_folder(Path(run))))
+        return
     state = _run_at_url(run, address) if is_url(run) else states.find(connect_cluster(address), run)
     for line in _status_lines(state):
         typer.echo(line)
+
+
+def _status_of_folder(folder: Path) -> list[str]:
+    """Return the state of a run on this machine, or the answer of a study, sweep or search of regimes."""
+    from raysim.stored import reading, report_files
+
+    if report := report_files.read_current(folder):
+        return [f"{report.kind:<11} {folder}", f"{'result':<11} {report.verdict}"]
+    if not (folder / "run.json").exists():
+        raise config_error(
+            f"{folder} holds no run, and no job that has ended. Look at it with: raysim serve {folder}"
+        )
+    facts = reading.read_status(folder)
+    last = next(reversed(reading.read_metrics(folder)), {})
+    rows = [
+        ("run", folder),
+        ("state", facts["status"]),
+        ("reason", facts.get("reason")),
+        ("rounds", last.get("round")),
+    ]
+    rows += [(name, _number(name, last.get(name))) for name in ("loss", "accuracy")]
+    return [f"{name:<11} {value}" for name, value in rows if value]
 
 
 def logs(

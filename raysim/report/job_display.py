@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from html import escape
 from typing import TYPE_CHECKING
 
+from raysim.report.above_display import output_above
 from raysim.report.events import Event, Waiting, Warned
 from raysim.report.job_events import Notice, Ranked, RunsEnded
 from raysim.report.job_progress import DONE, WAITING, JobProgress
@@ -88,13 +88,15 @@ def show_in_terminal(console: Console, current: Callable[[], JobProgress]) -> It
             text.plain = plain.encode("ascii", "replace").decode()
         return text
 
-    with Live(
+    live = Live(
         console=console,
         get_renderable=draw,
         refresh_per_second=1 / _PAUSE,
         transient=True,
-        redirect_stderr=getattr(sys.stderr, "isatty", bool)(),
-    ):
+        redirect_stdout=False,
+        redirect_stderr=False,
+    )
+    with output_above(console), live:
         yield
 
 

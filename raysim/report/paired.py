@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from raysim.report.units import is_loss
+
 
 class MeanDifference(NamedTuple):
     """A mean of differences, the ends of its 95 % interval, and the number of seeds."""
@@ -26,6 +28,11 @@ class MeanDifference(NamedTuple):
 def equal(a: float, b: float) -> bool:
     """Return whether two results differ by no more than the rounding of float32."""
     return math.isclose(a, b, rel_tol=2**-23)
+
+
+def is_tie(column: str, a: float, b: float) -> bool:
+    """Return whether two means share a rank. Training amplifies the rounding in a loss, but not that in a count."""
+    return a == b or (math.isclose(a, b, rel_tol=1e-4) if is_loss(column) else equal(a, b))
 
 
 def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]) -> MeanDifference:

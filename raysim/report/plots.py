@@ -439,10 +439,10 @@ def add_titles(
         figure: with all lines drawn.
         panels: the first has the lines for the legend.
         names: of the lines.
-        title: None for the name of a single line.
+        title: None for none.
         note: says above the legend what lines and bands are.
     """
-    if title := (names[0] if title is None and len(names) == 1 else title):
+    if title:
         figure.suptitle(literal(title if isinstance(title, str) else str(title)), fontsize="large")
     if len(names) == 1 and not note:
         return

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import sys
 import threading
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from raysim.core.common.metric_names import USUAL
 from raysim.core.warning_categories import TrainingWarning, WarningRecord
+from raysim.report.above_display import output_above
 from raysim.report.events import (
     Evaluated,
     Event,
@@ -186,7 +188,7 @@ def _ready(event: Ready) -> str:
     who = count_text(event.clients, "client")
     if event.cohort < event.clients:
         who += f" ({event.cohort:,} a round)"
-    how = "by your own code" if event.form == "own" else f"in the form {event.form}"
+    how = "by your own code" if event.form == "own" else f"with the backend {event.form!r}"
     blocks = f"in blocks of {event.block:,} clients" if event.block > 1 else "one client at a time"
     return (
         f"{who}, {count_text(event.examples, 'training example')}, {count_text(event.parameters, 'parameter')}; "
@@ -216,9 +218,13 @@ class TerminalBar:
             TimeRemainingColumn(compact=True),
             console=console,
             refresh_per_second=_HERTZ,
+            redirect_stdout=False,
+            redirect_stderr=False,
         )
         self._task = self._bar.add_task("rounds", total=rounds, facts="starting")
-        self._bar.start()
+        self._shown = contextlib.ExitStack()
+        self._shown.enter_context(output_above(console))
+        self._shown.enter_context(self._bar)
 
     def begin(self, round: int) -> None:
         """Continue after this round, and estimate the time left from the rounds that follow."""
@@ -230,7 +236,7 @@ class TerminalBar:
 
     def stop(self) -> None:
         """Leave the bar as it is."""
-        self._bar.stop()
+        self._shown.close()
 
 
 class NotebookBar:

@@ -6,6 +6,8 @@ import html
 import io
 import itertools
 import re
+import shutil
+import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Literal, get_args
@@ -13,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal, get_args
 from raysim.core.plugin import ConfigError, shown
 from raysim.files.tables.writing import write_csv
 from raysim.report.maths import one_line, to_latex, to_markdown
+from raysim.report.table_fitting import fit_columns, wrap
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -20,6 +23,7 @@ if TYPE_CHECKING:
 
 Format = Literal["text", "markdown", "latex", "html"]
 
+WIDTH = 80
 _NUMBER = re.compile(r"(?<![\w.])-(?=\d)")
 _POWER = re.compile(r"(\d)e([+-]\d+)")
 Key = tuple[str, ...]
@@ -90,12 +94,17 @@ class WrittenTable:
         return Group(title, _Printed(self), *map(Text, self.notes))
 
     def text(self) -> str:
-        """Return the table as a terminal shows it, without wrapping lines."""
+        """Return the table as it fits the terminal, or else 80 columns. Sentences are wrapped only for a terminal."""
         from rich.console import Console
 
-        console = Console(file=io.StringIO(), width=10_000, force_terminal=False, force_jupyter=False)
-        console.print(self)
-        return "\n".join(line.rstrip() for line in console.file.getvalue().splitlines())  # type: ignore[attr-defined]
+        width = shutil.get_terminal_size((WIDTH, 0)).columns
+        file = io.StringIO()
+        console = Console(file=file, width=10_000, force_terminal=False, force_jupyter=False)
+        console.print(_Printed(self, width))
+        cells = [line.rstrip() for line in file.getvalue().splitlines()]
+        is_shown = getattr(sys.stdout, "isatty", bool)()
+        title, *notes = (wrap(text, width) if is_shown else text for text in (self.title, *self.notes))
+        return "\n".join([title, *cells, *notes])
 
     def markdown(self) -> str:
         """Return Markdown for GitHub, GitLab and notebooks; the title is a paragraph above."""
@@ -163,38 +172,30 @@ class WrittenTable:
 
 @dataclass(frozen=True)
 class _Printed:
-    """A table's cells in a terminal. Grouped columns that do not fit its width go on below."""
+    """A table's cells in a terminal, or at a given width. Columns that do not fit go on below."""
 
     table: WrittenTable
+    width: int = 0
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
-        table = self.table
-        widths = [
-            3 + max(map(len, texts)) for texts in zip(*table.groups, table.columns, *table.rows, strict=False)
-        ]
-        keys = list(range(table.keys))
-        shown: list[int] = []
-        for j in range(table.keys, len(table.columns)):
-            if table.groups and shown and sum(widths[i] for i in (*keys, *shown, j)) >= options.max_width:
-                yield self._draw_columns(keys + shown)
-                shown = []
-            shown.append(j)
-        yield self._draw_columns(keys + shown)
-
-    def _draw_columns(self, columns: list[int]) -> RenderableType:
         from rich.table import Table
         from rich.text import Text
 
         table = self.table
-        out = Table()
-        for j in columns:
-            heading = "\n".join(row[j] for row in (*table.groups, table.columns))
-            side = "right" if table.numbers and j >= table.keys else "left"
-            out.add_column(Text(heading), justify=side, overflow="fold")
+        headings = ["\n".join(texts) for texts in zip(*table.groups, table.columns, strict=True)]
         styles = dict.fromkeys(table.underlined, "underline") | dict.fromkeys(table.bold, "bold")
-        for i, row in enumerate(table.rows):
-            out.add_row(*[Text(row[j], styles.get((i, j), "")) for j in columns])
-        return out
+        for widths in fit_columns(
+            headings, table.rows, table.keys, self.width or options.max_width, table.numbers
+        ):
+            out = Table()
+            for j, width in widths.items():
+                side = "right" if table.numbers and j >= table.keys else "left"
+                out.add_column(Text(wrap(headings[j], width)), justify=side, overflow="fold")
+            for i, row in enumerate(table.rows):
+                out.add_row(
+                    *[Text(wrap(row[j], width), styles.get((i, j), "")) for j, width in widths.items()]
+                )
+            yield out
 
 
 def cross_table(

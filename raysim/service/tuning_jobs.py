@@ -83,12 +83,12 @@ def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
     return _end(probe.errors, log)
 
 
-def _end(errors: list[str], log: Log) -> str:
+def _end(errors: list[str], log: Log, **facts: Any) -> str:
     """Log and return the status of a job whose failed runs had these errors."""
     if errors:
         log("failed", text=f"Incomplete: {len(errors)} of its runs failed. The first error:\n{errors[0]}")
         return "failed"
-    log("ended", status="finished")
+    log("ended", status="finished", **facts)
     return "finished"
 
 
@@ -133,7 +133,8 @@ def _study(text: str, folder: str, log: Log) -> str:
     place.write("study.png", picture.getvalue())
     place.write(STUDY_TABLE, f"{table}\n")
     log("progress", text=table)
-    return _end([run.error for run in study.tuning.failed] if study.tuning else [], log)
+    errors = [run.error for run in study.tuning.failed] if study.tuning else []
+    return _end(errors, log, result=study.report().verdict)
 
 
 def _log_events(log: Log) -> AbstractContextManager[None]:

@@ -13,7 +13,7 @@ from typing import get_args
 import numpy as np
 
 from raysim.report.figures.good_range import ON_AN_AXIS, GoodRange
-from raysim.report.paired import equal
+from raysim.report.paired import is_tie
 from raysim.report.tables import Runs, has_diverged
 from raysim.report.targets import in_words
 from raysim.report.units import axis_label, direction, is_cost, is_count, scale
@@ -156,7 +156,7 @@ class Cells:
             scores = {v: sign * mean if math.isfinite(mean) else math.inf for v, mean in means.items()}
             for variant, own in scores.items() if len(scores) == len(ranks) else ():
                 places = (
-                    0.5 if own == other or equal(own, other) else other < own for other in scores.values()
+                    0.5 if is_tie(self.tests.column, own, other) else other < own for other in scores.values()
                 )
                 ranks[variant].append(0.5 + sum(places))
         if len(ranks) < 2 or len(ranks.get(self.baseline, ())) < 2:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from raysim.report.paired import equal
+from raysim.report.paired import is_tie
 from raysim.report.units import Mode
 from raysim.study.estimates import LEVEL, Estimate, Sample, Scale, estimate_difference
 from raysim.study.grid import Grid
@@ -38,6 +38,7 @@ class PairwiseTests:
         grid: the variants and conditions.
         is_comparable: returns whether the column means the same for two labels.
         includes: returns whether the second label is a special case of the first, and so cannot beat it.
+        shortage: returns the trials of a label whose search has not converged, and the number that it would need.
     """
 
     column: str
@@ -46,6 +47,7 @@ class PairwiseTests:
     grid: Grid
     is_comparable: Callable[[str, str], bool] = lambda first, second: True
     includes: Callable[[str, str], bool] = lambda general, special: False
+    shortage: Callable[[str], tuple[int, int] | None] = lambda label: None
     _estimates: dict[tuple[str, str, str | None], Estimate | None] = field(default_factory=dict, init=False)
 
     @functools.cached_property
@@ -125,7 +127,7 @@ class PairwiseTests:
             return []
         means = {variant: each.mean for variant, each in samples.items() if math.isfinite(each.mean)}
         top = (max if self.mode == "max" else min)(means.values(), default=math.nan)
-        return [variant for variant, mean in means.items() if equal(mean, top)]
+        return [variant for variant, mean in means.items() if is_tie(self.column, mean, top)]
 
     def _best_overall(self) -> list[str]:
         best, *others = self.grid.variants

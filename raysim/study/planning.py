@@ -10,11 +10,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from raysim import spec
 from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError
 from raysim.core.warning_categories import ResultWarning
 from raysim.report.tables import Runs
 from raysim.report.units import count_text
+from raysim.rule import Rule
+from raysim.rules.aliases import ALIASES
 from raysim.runtime.earlier.reused_runs import is_up_to_release_7
 from raysim.runtime.jobs.reporting import notify
 from raysim.simulation import Simulation
@@ -24,13 +27,14 @@ from raysim.study.compared_runs import ComparedVariant
 from raysim.study.derived import Derived
 from raysim.study.overwritten import Overwrite, warn_of_overwrites
 from raysim.study.plan import Cell, StudyPlan, StudySettings
+from raysim.study.study_outline import read_outline
 from raysim.study.variants import require_few
 
 if TYPE_CHECKING:
     from raysim.tuning import for_study
 
-OPEN_ENDED_SEEDS = 15
-"""The default of a study whose searches stop by themselves. The runs that they save decide more as seeds."""
+TUNED_SEEDS = 15
+"""The default of a tuned study. After all its trials, these runs cost little and decide much."""
 
 
 def draft_plan(settings: StudySettings) -> StudyPlan:
@@ -59,6 +63,7 @@ def plan_study(settings: StudySettings, stored: Path | str | None = None) -> Stu
         ConfigError: a condition makes two variants equal, and the folder was not begun with them.
     """
     _check_conditions(settings, stored)
+    _warn_of_labels_alone(settings)
     notices = []
     if stored is not None and (begun := _find_predecessor(settings, stored)):
         settings = replace(
@@ -78,9 +83,14 @@ def plan_study(settings: StudySettings, stored: Path | str | None = None) -> Stu
     if settings.seeds is None and plan.default_seeds > 1 and _is_of_release(stored):
         slugs = [cell.slug for cell in plan.cells.values()]
         plan = replace(plan, default_seeds=earlier_studies.count_released_seeds(stored, slugs))
+    elif (
+        settings.seeds is None and tuning and not _is_open_ended(tuning) and (outline := read_outline(stored))
+    ):
+        plan = replace(plan, default_seeds=outline.seeds or 1)  # release 0.8 gave such a study one
+    if tuning and plan.default_seeds != TUNED_SEEDS:
         notices.append(
-            f"An earlier release began the study in {stored}, so it keeps its {count_text(plan.seeds, 'seed')}. "
-            f"A new one has {OPEN_ENDED_SEEDS}; for those, add --seeds {OPEN_ENDED_SEEDS}."
+            f"The study in {stored} keeps its {count_text(plan.seeds, 'seed')}. "
+            f"A new one has {TUNED_SEEDS}; for those, add --seeds {TUNED_SEEDS}."
         )
     return replace(plan, stored=stored, notices=tuple(notices))
 
@@ -112,6 +122,23 @@ def _check_conditions(settings: StudySettings, stored: Path | str | None) -> Non
         )
     else:
         warn_of_overwrites(settings.overwrites)
+
+
+def _warn_of_labels_alone(settings: StudySettings) -> None:
+    """Warn if a variant is a copy of another, and is only labelled with the name of another rule."""
+    rules = {name: alias.rule for name, alias in ALIASES.items()} | spec.classes(Rule)
+    for label, own in settings.variants.items():
+        rule = rules.get(label)
+        if not rule or (type(own.rule) is rule and not (label in ALIASES and ALIASES[label].server)):
+            continue
+        if twin := next((k for k, each in settings.variants.items() if k != label and same(each, own)), None):
+            warnings.warn(
+                f"The variants {label!r} and {twin!r} are the same experiment, since a label changes nothing. Write "
+                f"{label}: {{rule: {label}}}.",
+                ResultWarning,
+                stacklevel=1,
+            )
+            return
 
 
 def _leaves_copies(overwrite: Overwrite, settings: StudySettings) -> bool:
@@ -173,8 +200,8 @@ def _build_plan(
         label: ComparedVariant(each, fits_length=label not in earlier) for label, each in variants.items()
     }
     plan = StudyPlan(settings, _build_cells(settings, compared, known={}), tuning)
-    if tuning is not None and _is_open_ended(tuning):
-        plan = replace(plan, default_seeds=OPEN_ENDED_SEEDS)
+    if tuning is not None:
+        plan = replace(plan, default_seeds=TUNED_SEEDS)
     require_few("This study", len(plan.cells), plan.seeds)
     return plan
 

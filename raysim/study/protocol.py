@@ -9,17 +9,11 @@ from raysim.report.targets import in_words
 from raysim.report.units import count_text, label
 from raysim.simulation import Simulation
 from raysim.stored.origin import version
-from raysim.study.stated_settings import describe_settings, list_changes, read_settings
+from raysim.study.stated_settings import describe_settings, join_words, list_changes, read_settings
 from raysim.study.study_tables import StudyTables
 from raysim.study.verdict import describe_rule
 
-_IN_PROSE = ("cohort", "rounds", "seed", "local.steps", "local.epochs")
-
-
-def join_words(words: Iterable[str], last: str = "and") -> str:
-    """Return the distinct words as "a, b and c"."""
-    *others, final = dict.fromkeys(words)
-    return f"{', '.join(others)} {last} {final}" if others else final
+_IN_PROSE = ("cohort", "rounds", "seed", "local.steps", "local.epochs", "local.batch_size")
 
 
 def span_text(numbers: Iterable[float]) -> str:
@@ -44,7 +38,7 @@ def _on_task(study: StudyTables) -> Iterator[str]:
     yield f"We compare {join_words(grid.variants)}{conditions if study.grid else ''}."
     cohorts = join_words(map(_cohort_text, experiments.values()), "or")
     training = join_words(map(_training_text, experiments.values()), "or")
-    yield f"A round has {cohorts} of the clients, and each trains {training}."
+    yield f"In each round, {cohorts} of the clients take part, and each trains {training}."
     rounds = [table["round"].iloc[-1] for table in all_tables(study.curves) if not has_diverged(table)]
     if rounds:
         yield f"Runs have {span_text(rounds)} round{'' if max(rounds) == 1 else 's'}."
@@ -53,7 +47,7 @@ def _on_task(study: StudyTables) -> Iterator[str]:
         for name, each in experiments.items()
     }
     yield from describe_settings(settings, grid, told=_IN_PROSE)
-    yield f"Simulated with raysim {version('raysim')}, whose defaults hold for all other settings."
+    yield f"We simulate all runs with raysim {version('raysim')}, whose defaults hold for all other settings."
 
 
 def _cohort_text(experiment: Simulation) -> str:
@@ -95,7 +89,8 @@ def _on_results(study: StudyTables) -> Iterator[str]:
         yield "A method never loses to its own special case."
     if study.target and any(sample.luck for sample in tests.samples.values()):
         yield (
-            "A target is seen only at evaluations. So a tuned method's luck is at least half the relative step between "
+            "A target is seen only at evaluations. So the root of the tuning variance is at least half the relative "
+            "step between "
             "two, and if methods are evaluated in different rounds, at least the log ratio of the cost to the least "
             "one possible."
         )

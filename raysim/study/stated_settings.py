@@ -6,7 +6,7 @@ They are found by walking the fields, so a new part or field is named without a 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from raysim import spec
@@ -15,6 +15,7 @@ from raysim.core.common.equality import same
 from raysim.core.own_code import NoOptimizer
 from raysim.core.plugin import Plugin, field_types
 from raysim.files.file_paths import is_path_hint
+from raysim.report.field_labels import field_label
 from raysim.simulation import Simulation
 from raysim.study.grid import Grid
 
@@ -26,6 +27,21 @@ WITHOUT_EFFECT = (
 _GROUPS = ("local", "evaluation", "execution")
 _OF_DOWNLOADS = ("root", "download")
 _MAX_ENTRIES = 20
+_ALL = "All runs use"
+_SENTENCES = {
+    "data": "The data set is {}.",
+    "partition": "The training examples are divided among the clients by {}.",
+    "model": "The model is {}.",
+    "local.optimizer": "The clients' optimiser is {}.",
+    "rule": "The aggregation rule is {}.",
+    "selection": "The clients of a round are chosen by {}.",
+    "devices": "Time is simulated with {}.",
+}
+_NOUNS = {
+    "data": "data set", "partition": "partition", "model": "model", "local.optimizer": "local optimiser",
+    "rule": "rule", "selection": "client selection", "loss": "loss", "uplink": "uplink transforms",
+    "downlink": "downlink compressor", "stop": "stop rules", "local.objective": "local objective",
+}  # fmt: skip
 
 
 def read_settings(experiment: Simulation, tuned: Collection[str] = ()) -> dict[str, str]:
@@ -74,7 +90,8 @@ def _value_text(value: Any, path: str, tuned: Collection[str]) -> str:
     if path in tuned:
         return "tuned"
     if isinstance(value, Plugin):
-        fields = ", ".join(f"{name} {text}" for name, text in _field_texts(value, f"{path}.", tuned).items())
+        texts = _field_texts(value, f"{path}.", tuned)
+        fields = ", ".join(_field_phrase(name, text) for name, text in texts.items())
         return f"{type(value).__name__} ({fields})" if fields else type(value).__name__
     if isinstance(value, (tuple, list, dict)) and len(value) > _MAX_ENTRIES:
         return f"{len(value):,} entries"
@@ -91,7 +108,38 @@ def _value_text(value: Any, path: str, tuned: Collection[str]) -> str:
 
 def list_changes(changes: Mapping[str, Any]) -> str:
     """Return values by path for a sentence."""
-    return "; ".join(f"{path} {_value_text(value, path, ())}" for path, value in changes.items())
+    return join_words(_setting_phrase(path, _value_text(value, path, ())) for path, value in changes.items())
+
+
+def join_words(words: Iterable[str], last: str = "and") -> str:
+    """Return the distinct words as "a, b and c"."""
+    *others, final = dict.fromkeys(words) or [""]
+    return f"{', '.join(others)} {last} {final}" if others else final
+
+
+def _field_phrase(name: str, text: str) -> str:
+    words = field_label(f"part.{name}")
+    if text == "tuned":
+        return f"tuned {words}"
+    return f"{text} {words}" if name == "clients" else f"{words} = {text}"
+
+
+def _setting_phrase(path: str, text: str) -> str:
+    if path in _NOUNS:
+        return f"the {_NOUNS[path]} {text}"
+    group = path.partition(".")[0]
+    words = f"{group} {field_label(path)}" if group in ("evaluation", "execution") else field_label(path)
+    return f"a tuned value of {words}" if text == "tuned" else f"{words} = {text}"
+
+
+def _as_sentences(subject: str, settings: Mapping[str, str]) -> Iterator[str]:
+    """What all runs share gets a sentence for each main part of the experiment."""
+    left = dict(settings)
+    for path, sentence in _SENTENCES.items() if subject == _ALL else ():
+        if path in left:
+            yield sentence.format(left.pop(path))
+    if left:
+        yield f"{subject} {list_changes(left)}."
 
 
 def describe_settings(
@@ -107,14 +155,14 @@ def describe_settings(
     cells = [cell for cell in grid.cells() if cell[0] in settings]
     levels = grid.levels()
     groupings = [
-        dict.fromkeys(settings, "All runs have"),
-        {name: f"{variant} has" for name, _, variant in cells},
+        dict.fromkeys(settings, _ALL),
+        {name: f"{variant} uses" for name, _, variant in cells},
         *(
-            {name: f"Runs with {axis} {levels[c][i]} have" for name, c, _ in cells}
+            {name: f"Runs with {axis} {levels[c][i]} use" for name, c, _ in cells}
             for i, axis in enumerate(grid.axes)
         ),
-        {name: f"Runs under {condition} have" for name, condition, _ in cells},
-        {name: f"{variant} under {condition} has" for name, condition, variant in cells},
+        {name: f"Runs under {condition} use" for name, condition, _ in cells},
+        {name: f"{variant} under {condition} uses" for name, condition, variant in cells},
     ]
     stated: dict[str, dict[str, str]] = {subject: {} for each in groupings for subject in each.values()}
     for path in dict.fromkeys(path for each in settings.values() for path in each):
@@ -125,7 +173,8 @@ def describe_settings(
         for name, text in texts.items():
             if text is not None:
                 stated[subjects[name]][path] = text
-    yield from (f"{subject} {list_changes(own)}." for subject, own in stated.items() if own)
+    for subject, own in stated.items():
+        yield from _as_sentences(subject, own)
 
 
 def _agree_in_groups(texts: Mapping[str, str | None], groups: Mapping[str, str]) -> bool:

@@ -217,4 +217,4 @@ class _StoredStudy:
             yield f"Tuning has chosen values more than once for {quote_few(self._retuned)}. The newest runs are shown."
         if not self._outline.seeds:
             yield "The folder does not record the study's metric, target or number of seeds, so these are final values."
-        yield "The full report is stored when `raysim compare STUDY.yaml` ends. That repeats no finished run."
+        yield "The full report appears when the study ends. If it was interrupted, start it again: no run repeats."

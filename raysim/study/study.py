@@ -119,7 +119,7 @@ class Study:
         name: name of the study and its folder.
         variants: experiments by label, each with its first seed.
         seeds: runs of each variant, with seeds that count up from the experiment's. None for 15 if the study is
-            tuned without a number of trials or a grid, and else for 1.
+            tuned, and else for 1.
         panels: panels of the figure.
         columns: table columns in addition to loss, accuracy, uplink and time.
         grid: the variants and conditions that make up the labels, if these are cells already; see ``conditions``.
@@ -448,7 +448,7 @@ class Study:
         Returns:
             Text, or numbers with a row per variant, each metric beside its standard deviation (``_sd``). A tuned study
             adds the chosen values by field, ``trials``, the fields whose value is at an ``edge``, and whether the
-            search has ``settled``.
+            search has converged (``settled``).
         """
         if format == "latex":
             return write([*self._tables().final_values(), *self._tables().derived_tables()], format)

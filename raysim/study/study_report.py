@@ -9,12 +9,11 @@ from raysim.report.bandwidth import BANDWIDTH
 from raysim.report.charts import ChartGroup
 from raysim.report.job_report import JobReport
 from raysim.report.tables import has_diverged, require_column
-from raysim.report.units import label
 from raysim.study.results import StudyResults, build_tables
 from raysim.study.study_charts import chart_curves
 from raysim.study.study_tables import StudyTables
 from raysim.study.variants import Panel
-from raysim.study.verdict import name_cells, quote_few, summarise_verdict
+from raysim.study.verdict import name_cells, summarise_verdict
 
 MAX_COLUMNS = 8
 """More conditions than these become the rows of the tables, of which a view can leave some out."""
@@ -37,39 +36,17 @@ def build_report(results: StudyResults, panels: tuple[Panel, ...] | None = None)
         tables.append(tuning.report.values_table())
         cautions += tuning.report.cautions()
         figures += tuning.sweep.chart_searches()
-    column = _deciding_column(study)
+    column = study.deciding_column()
     return JobReport(
         kind="study",
         name=study.name,
         verdict=summarise_verdict(study.tests(column)),
         table=main,
-        cautions=(*cautions, *results.remarks, *_describe_other_winners(study, column)),
+        cautions=(*cautions, *results.remarks, *study.describe_other_winners()),
         tables=tuple(tables),
         details=tuple(details),
         figures=tuple(figures),
     )
-
-
-def _deciding_column(study: StudyTables) -> str:
-    """Return the column of the verdict: the main one, unless the variants are ranked by another."""
-    main = study.main_column()
-    if study.grid is not None:
-        return main
-    if study.tuned_by and study.tuned_by[0] in study.ranked_metrics():
-        return study.tuned_by[0]
-    judged = sorted(study.judged_columns(), key=lambda name: name != main)
-    return next((name for name in judged if study.tests(name).best()), main)
-
-
-def _describe_other_winners(study: StudyTables, column: str) -> Iterator[str]:
-    """Yield the other columns with a verdict in which another variant is the best."""
-    if study.grid is not None:
-        return
-    best = study.tests(column).best()
-    for other in study.judged_columns():
-        winners = study.tests(other).best()
-        if winners and set(winners).isdisjoint(best):
-            yield f"By {label(other)}, the best mean is that of {quote_few(winners)}."
 
 
 def _describe_lost_runs(results: StudyResults, study: StudyTables) -> Iterator[str]:

@@ -26,7 +26,7 @@ from raysim.study.grid import Grid
 from raysim.study.pairwise_tests import OVERALL, PairwiseTests
 from raysim.study.samples import read_samples
 from raysim.study.variants import HEAT_MAP, Panel
-from raysim.study.verdict import ONE_SEED, WITHIN, describe_verdicts
+from raysim.study.verdict import ONE_SEED, WITHIN, describe_verdicts, quote_few
 
 
 class TuningFacts(Protocol):
@@ -38,6 +38,10 @@ class TuningFacts(Protocol):
 
     def includes(self, general: str, special: str) -> bool:
         """Return whether one label is the other's special case."""
+        ...
+
+    def shortage(self, label: str) -> tuple[int, int] | None:
+        """Return the trials of a search that has not converged, and about how many it needs; else None."""
         ...
 
     def fields(self, label: str) -> list[str]:
@@ -162,6 +166,7 @@ class StudyTables:
                 includes=lambda *pair: bool(
                     self.tuning and self._follows_training(column) and self.tuning.includes(*pair)
                 ),
+                shortage=lambda label: self.tuning.shortage(label) if self.tuning else None,
             )
         return self._tests[column]
 
@@ -190,7 +195,7 @@ class StudyTables:
         return ranked
 
     def differences(self) -> WrittenTable:
-        """Return the paired differences with units, and below them the verdicts."""
+        """Return the paired differences with units, and below them the verdict."""
         columns = self.compared_columns()
         ranked = self.judged_columns()
         if self.grid is None and self.target:
@@ -199,8 +204,26 @@ class StudyTables:
         conditions: list[str | None] = list(self.layout.conditions)
         if len(conditions) > 1:
             conditions.append(OVERALL)
-        verdicts = describe_verdicts((self.tests(column), each) for each in conditions for column in ranked)
-        return replace(table, notes=(*table.notes, *verdicts))
+        verdicts = describe_verdicts((self.tests(self.deciding_column()), each) for each in conditions)
+        return replace(table, notes=(*table.notes, *verdicts, *self.describe_other_winners()))
+
+    def deciding_column(self) -> str:
+        """Return the column of the verdict: the main one, unless the variants are ranked by another."""
+        main = self.main_column()
+        if self.grid is not None:
+            return main
+        if self.tuned_by and self.tuned_by[0] in self.ranked_metrics():
+            return self.tuned_by[0]
+        judged = sorted(self.judged_columns(), key=lambda name: name != main)
+        return next((name for name in judged if self.tests(name).best()), main)
+
+    def describe_other_winners(self) -> Iterator[str]:
+        """Yield the other columns by which the winner of the verdict is clearly beaten."""
+        winners = self.tests(self.deciding_column()).best() if self.grid is None else []
+        for tests in map(self.tests, self.judged_columns() if winners else ()):
+            better = [each for each in tests.best() if tests.answer(each, winners[0]) == "better"]
+            if better and set(better).isdisjoint(winners):
+                yield f'By {label(tests.column)}, "{winners[0]}" loses to {quote_few(better)}.'
 
     def differences_for_paper(self) -> WrittenTable:
         """Return the differences; under conditions those of the main column, with a row for each condition."""
@@ -342,7 +365,7 @@ class StudyTables:
         reasons += ["the target counts under conditions too"] if self.grid and self.target else []
         found = self.difference_numbers()
         if (((found["low"] > 0) | (found["high"] < 0)) & ~found["clear"].astype(bool)).any():
-            reasons.append("it allows for the number of comparisons, and for the luck of tuning")
+            reasons.append("it allows for the number of comparisons, and for the tuning variance")
         return reasons + ([f"values are means of the last {self.last} evaluations"] if self.last > 1 else [])
 
     def all_tables(self) -> list[WrittenTable]:

@@ -97,7 +97,7 @@ class StudyConfig(Plugin):
             {cohort: 20}}}``. Every variant runs under every condition, or combination of axes. What a condition sets
             is not tuned. It must not make variants equal: add to their lists with ``uplink: [NEW, ...]``.
         seeds: runs of each variant, with seeds that count up from the experiment's. None for 15 if the study is
-            tuned without a number of trials or a grid, and else for 1.
+            tuned, and else for 1.
         plot: the figure's ``Panel``, such as ``{metric: accuracy, against: [round, bits_up]}``, or a list of them.
         columns: more columns of the metrics for the table, such as those of probes.
         target: a metric and its value, such as ``{accuracy: 0.9}``; the table then counts costs until a run first
@@ -218,6 +218,10 @@ def block(tree: Any) -> StudyConfig:
     if not isinstance(tree, dict):
         raise ConfigError(f"study must be a mapping with variants, got {shown(tree)}.")
     tree = dict(tree)
+    if isinstance(listed := tree.get("variants"), list):
+        names = [name for name in listed if isinstance(name, str)][:2] or ["FedAvg"]
+        example = spec.write_yaml({name: {"rule": name} for name in names}, width=1000, flow=True).strip()
+        raise ConfigError(f"study.variants is a list. Give each label its changes, as in variants: {example}")
     for part in ("variants", "conditions"):
         if isinstance(tree.get(part), dict):
             tree[part] = {

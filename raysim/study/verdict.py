@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from statistics import fmean
 
-from raysim.report.units import is_cost, label
+from raysim.report.units import is_cost, label, unit
 from raysim.study.estimates import FAILURE, LEVEL, LUCK_CORRELATION, TOLERANCE
 from raysim.study.grid import Grid
 from raysim.study.pairwise_tests import OVERALL, PairwiseTests
 
 WITHIN = f"within {100 * TOLERANCE:g} %"
 MAX_NAMES = 5  # in a short sentence
+MAX_REASONS = 2
 ONE_SEED = "One seed cannot tell a difference from chance."
 SECOND_LOOK = (
     f"If you add seeds and look again, the chance of a false winner rises from {100 * LEVEL:g} % to at most "
@@ -40,7 +42,7 @@ def name_cells(labels: Collection[str], grid: Grid) -> str:
 
 
 def summarise_verdict(tests: PairwiseTests) -> str:
-    """Return the verdict on a column across all conditions, in one or two sentences."""
+    """Return the verdict on a column across all conditions, with its size and its reason."""
     grid = tests.grid
     if len(grid.variants) < 2:
         return f"Only {quote_names(grid.variants)} has run, so there is nothing to compare."
@@ -50,27 +52,7 @@ def summarise_verdict(tests: PairwiseTests) -> str:
     best = tests.best(condition)
     if not best or not any(map(tests.best, grid.conditions)):
         return describe_best_means(tests)
-    others = _others_by_answer(tests, best, condition)
-    patterns = {
-        "better": "loses to {} on a typical seed",
-        "worse": "beats {}",
-        "equal": f"equals {{}} {WITHIN}",
-        "undecided": "is undecided against {}",
-    }
-    clauses = [
-        pattern.format(quote_few(others[answer])) for answer, pattern in patterns.items() if others[answer]
-    ]
-    where = " across all conditions" if condition is OVERALL else ""
-    verdict = f"Best by {label(tests.column)}{where}: {quote_few(best)}."
-    if not clauses:
-        return f"{verdict} They have the same mean." if len(best) > 1 else verdict
-    advice = {_advise(tests, variant, best[0], condition) for variant in others["undecided"]}
-    if len(advice) == 1:
-        clauses[-1] += f": {advice.pop()}"
-    if len(clauses) > 1:
-        clauses[-1] = f"and {clauses[-1]}"
-    subject = "It" if len(best) == 1 else f'"{best[0]}"'
-    return f"{verdict} {subject} {', '.join(clauses)}."
+    return " ".join(_on_best(tests, best, condition, quote_few))
 
 
 def describe_best_means(tests: PairwiseTests) -> str:
@@ -99,7 +81,7 @@ def describe_verdicts(asked: Iterable[tuple[PairwiseTests, str | None]]) -> list
             advises_seeds |= any(
                 math.isfinite(tests.seeds_to_decide(v, best[0], condition)) for v in undecided
             )
-            lines.append(" ".join(_on_best(tests, best, condition)))
+            lines.append(" ".join(_on_best(tests, best, condition, quote_names)))
     return [*lines, SECOND_LOOK] if advises_seeds else lines
 
 
@@ -113,41 +95,96 @@ def _others_by_answer(
     return others
 
 
-def _on_best(tests: PairwiseTests, best: Sequence[str], condition: str | None) -> Iterator[str]:
+def _on_best(
+    tests: PairwiseTests, best: Sequence[str], condition: str | None, quote: Callable[[Sequence[str]], str]
+) -> Iterator[str]:
+    """Yield the winner, the size of its lead, and what is and is not decided."""
     where = {None: " across all conditions", "": ""}.get(condition, f' under "{condition}"')
-    yield f"Best by {label(tests.column)}{where}: {quote_names(best)}."
+    yield f"Best by {label(tests.column)}{where}: {quote(best)}."
     subject = "It" if len(best) == 1 else f'"{best[0]}"'
     others = _others_by_answer(tests, best, condition)
+    if len(best) > 1:
+        yield "They have the same mean."
+    yield from _describe_lead(
+        tests, best[0], [each for group in others.values() for each in group], condition
+    )
     if others["better"]:
-        yield f"{subject} has the best mean, but on a typical seed it loses to {quote_names(others['better'])}."
+        yield f"{subject} has the best mean, but on a typical seed it loses to {quote(others['better'])}."
     if others["worse"]:
-        yield f"{subject} beats {quote_names(others['worse'])}."
+        yield f"{subject} beats {quote(others['worse'])}."
     if others["equal"]:
-        yield f"{subject} equals {quote_names(others['equal'])} {WITHIN}."
-    by_advice: dict[str, list[str]] = {}
+        yield f"{subject} equals {quote(others['equal'])} {WITHIN}."
+    by_reason: dict[str, list[str]] = {}
     for variant in others["undecided"]:
-        by_advice.setdefault(_advise(tests, variant, best[0], condition), []).append(variant)
-    for advice, variants in by_advice.items():
-        yield f"Undecided against {quote_names(variants)}: {advice}."
+        by_reason.setdefault(_find_reason(tests, variant, best[0], condition), []).append(variant)
+    for reason, variants in list(by_reason.items())[:MAX_REASONS]:
+        yield f"Undecided against {quote(variants)}: {reason}."
+    if more := [variant for variants in list(by_reason.values())[MAX_REASONS:] for variant in variants]:
+        yield f"Also undecided against {quote(more)}."
     failed = [v for name, c, v in tests.grid.cells() if condition in (c, None) and _has_failed(tests, name)]
     if failed:
-        yield f"Some runs of {quote_names(dict.fromkeys(failed))} have no value, and count as poor results."
+        yield f"Some runs of {quote(list(dict.fromkeys(failed)))} have no value, and count as poor results."
 
 
 def _has_failed(tests: PairwiseTests, name: str) -> bool:
     return name in tests.samples and bool(tests.samples[name].failed)
 
 
-def _advise(tests: PairwiseTests, variant: str, best: str, condition: str | None) -> str:
+def _describe_lead(
+    tests: PairwiseTests, best: str, others: Sequence[str], condition: str | None
+) -> Iterator[str]:
+    """Yield how far the winner's mean is ahead of the next one, on average over the conditions that count."""
+    conditions = tests.grid.conditions if condition is None else [condition]
+
+    def mean_of(variant: str) -> float:
+        return fmean(tests.samples[tests.grid.label(variant, c)].mean for c in conditions)
+
+    rivals = [variant for variant in others if math.isfinite(mean_of(variant) - mean_of(best))]
+    if not rivals:
+        return
+    sign = 1 if tests.mode == "max" else -1
+    rival = max(rivals, key=lambda variant: sign * mean_of(variant))
+    top = mean_of(best)
+    second = mean_of(rival)
+    gap = sign * (top - second)
+    if gap <= 0:
+        return
+    if unit(tests.column) == "fraction":
+        size = f"{_two_digits(100 * gap)} points"
+    elif min(top, second) > 0:
+        size = f"{_two_digits(100 * gap / second)} %"
+    else:
+        size = _two_digits(gap)
+    side = "higher" if sign > 0 else "lower"
+    tuned = " with the settings found" if any(sample.luck for sample in tests.samples.values()) else ""
+    yield f'Its mean is {size} {side} than that of "{rival}"{tuned}.'
+
+
+def _two_digits(number: float) -> str:
+    return f"{number:,.0f}" if number >= 10 else f"{number:.2g}"
+
+
+def _find_reason(tests: PairwiseTests, variant: str, best: str, condition: str | None) -> str:
+    """Return why a pair is undecided, as a clause."""
     seeds = tests.seeds_to_decide(variant, best, condition)
     if math.isfinite(seeds):
         return f"about {seeds} seeds would decide"
     if tests.trails_special_case(variant, best, condition):
-        return "a method cannot lose to its own special case"
-    if any(sample.luck for sample in tests.samples.values()):
-        evaluations = " or more frequent evaluations" * is_cost(tests.column)
-        return f"more seeds will hardly help, but more thorough tuning{evaluations} may"
-    return "more seeds will hardly help"
+        return f'other settings would make it the same method as "{best}", so the gap is one of tuning'
+    conditions = tests.grid.conditions if condition is None else [condition]
+    labels = [tests.grid.label(each, c) for each in (variant, best) for c in conditions]
+    if short := next(filter(None, map(tests.shortage, labels)), None):
+        trials, needed = short
+        return f"{trials} trials are too few to rule out better settings, and `tune: true` would take about {needed}"
+    lucks = [tests.samples[name].luck for name in labels]
+    if math.inf in lucks:
+        return "too few trials learned anything to rule out better settings"
+    if any(lucks):
+        evaluations = " or with more frequent evaluations" * is_cost(tests.column)
+        return (
+            f"a gap of this size could close in a second search{evaluations}, so more seeds will hardly help"
+        )
+    return "the seeds differ too much for a gap of this size"
 
 
 def describe_rule(tests: PairwiseTests) -> Iterator[str]:
@@ -175,11 +212,11 @@ def describe_rule(tests: PairwiseTests) -> Iterator[str]:
     has_luck = any(sample.luck for sample in samples)
     if has_luck:
         yield (
-            "The squared luck of each method is added to the squared standard error, with Satterthwaite's degrees of "
-            f"freedom, unless all their results agree and neither luck reaches {TOLERANCE:g}."
+            "The tuning variance of each method is added to the squared standard error, with Satterthwaite's degrees "
+            f"of freedom, unless all their results agree and neither variance reaches {TOLERANCE**2:g}."
         )
     if len(tests.grid.conditions) > 1:
-        correlation = f", between which luck has a correlation of {LUCK_CORRELATION:g}" * has_luck
+        correlation = f", between which tuning errors have a correlation of {LUCK_CORRELATION:g}" * has_luck
         yield f"The overall verdict tests each seed's mean over the conditions{correlation}."
     yield (
         f"A method is better if its test passes Holm's correction over all pairs of the table, at the "

@@ -90,7 +90,7 @@ def test_overview_shows_both_losses_and_accuracy():
     loss, accuracy = figure.axes
     assert (loss.get_ylabel(), accuracy.get_ylabel()) == ("loss", "test accuracy, %")
     assert sorted(len(line.get_xdata()) for line in loss.get_lines()) == [2, 3]
-    assert figure.get_suptitle() == "quickstart-1"
+    assert figure.get_suptitle() == ""
     drawn(figure)
 
 
@@ -125,9 +125,8 @@ def text_of(figure):
 
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("name", NAMES)
-def test_a_users_name_is_shown_as_it_is_in_titles_and_legends(name):
+def test_a_users_name_is_shown_as_it_is_in_legends(name):
     runs = {name: metrics([2.0, 1.0]), "other": metrics([2.0, 1.5])}
-    assert name in text_of(overview({name: runs[name]}))
     legend = text_of(curves(runs, "loss", ["round"]))
     assert name in legend
     assert "other" in legend

@@ -55,9 +55,10 @@ def test_pairing_finds_a_small_gain_and_doubts_a_lucky_one():
     assert list(study.differences().query("metric == 'loss'")["clear"]) == [True, False, False]
     text = study.table("markdown")
     assert "| steady | -0.200 (-0.462, +0.062), better |" in text
-    assert 'Best by test loss: "lucky". Undecided against "a"' in text
+    assert 'Best by test loss: "lucky". Its mean is ' in text
+    assert 'Undecided against "a"' in text
     assert 'Some runs of "lost" have no value' in text
-    assert 'Best by test accuracy: "a", "steady", "lucky".' in text
+    assert text.count("Best by") == 1
     assert study.table("latex").count(r"\begin") == study.differences("latex").count(r"\begin") == 1
 
 

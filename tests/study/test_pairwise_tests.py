@@ -149,7 +149,7 @@ def test_a_small_lead_under_every_condition_wins_overall():
     tests = PairwiseTests("loss", samples, "min", grid)
     assert {tests.answer("a", "b", condition) for condition in grid.conditions} == {"undecided"}
     assert describe_verdicts([(tests, OVERALL)]) == [
-        'Best by test loss across all conditions: "a". It beats "b".'
+        'Best by test loss across all conditions: "a". Its mean is 11 % lower than that of "b". It beats "b".'
     ]
 
 
@@ -163,9 +163,9 @@ def test_a_small_lead_under_every_condition_wins_overall():
             False,
             f'Undecided against "b": about 20 seeds would decide. {SECOND_LOOK}',
         ),  # t = 0.5 √20 > 2.09
-        (0.01, 0.5, False, "more seeds will hardly help, but more thorough tuning may."),
-        (0.01, math.inf, False, "more seeds will hardly help, but more thorough tuning may."),
-        (0.01, 0.1, True, "a method cannot lose to its own special case."),
+        (0.01, 0.5, False, "could close in a second search, so more seeds will hardly help."),
+        (0.01, math.inf, False, "too few trials learned anything to rule out better settings."),
+        (0.01, 0.1, True, 'the same method as "a", so the gap is one of tuning.'),
     ],
 )
 def test_the_verdict_says_what_would_help(spread, luck, includes, said):

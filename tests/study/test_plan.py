@@ -92,14 +92,14 @@ def test_the_report_needs_only_a_plan_and_metrics():
         ("{over: [local.optimizer.lr]}", 15),
         ("{over: {local.steps: [1, 2]}}", 15),  # the learning rate is searched too
         ("null", 1),
-        ("{trials: 8}", 1),
-        ("{samples: 8}", 1),
-        ("{search: quasi}", 1),
-        ("{over: {local.optimizer.lr: [0.1, 0.3]}}", 1),
-        ("{search: random, over: {local.optimizer.lr: [0.1, 0.3]}}", 1),
+        ("{trials: 8}", 15),
+        ("{samples: 8}", 15),
+        ("{search: quasi}", 15),
+        ("{over: {local.optimizer.lr: [0.1, 0.3]}}", 15),
+        ("{search: random, over: {local.optimizer.lr: [0.1, 0.3]}}", 15),
     ],
 )
-def test_only_open_ended_tuning_has_more_seeds_by_default(tune, seeds):
+def test_a_tuned_study_has_the_same_seeds_however_tune_is_written(tune, seeds):
     text = f"{EXPERIMENT}study: {{variants: {{a: }}, tune: {tune}}}"
     built = rs.Study("s", {"a": BASE}, **read_yaml(f"tune: {tune}"))
     for study in (built, rs.Study.from_yaml(text).anchored(Path())):

@@ -92,7 +92,9 @@ def test_every_rule_gets_the_rounds_of_a_whole_run(name, cost):
 
 
 def test_steady_costs_take_a_short_pilot_and_trials_share_it(pilots):
-    rs.Study("s", {"a": small()}, tune={"trials": 5, "recheck": 0}, budget={"client_updates": 50}).run(None)
+    rs.Study("s", {"a": small()}, 1, tune={"trials": 5, "recheck": 0}, budget={"client_updates": 50}).run(
+        None
+    )
     assert pilots == [pilot_runs.FEW] * 2  # one for the tuning, and one for the compared run
 
 

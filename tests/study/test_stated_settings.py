@@ -44,14 +44,15 @@ study:
   conditions: {{skew: {{high: , low: {{partition.alpha: 9.0}}}}, size: {{few: {{cohort: 2}}, many: {{cohort: 6}}}}}}
 """)
     settings = {name: read_settings(each, ["local.optimizer.lr"]) for name, each in study.variants.items()}
-    shared, _, ours, _, low, few, _ = describe_settings(settings, study.grid, told=["cohort"])
-    assert "uplink [SignFlip (hostile 0.25" in shared
-    assert "None" not in shared
-    assert "SGD (lr tuned, momentum 0.83)" in shared
-    assert ours.startswith("ours has rule FedProx (")
-    assert "mu 0.037" in ours
-    assert low.startswith("Runs with skew low have partition Dirichlet (clients 8, alpha 9.0")
-    assert few == "Runs with size few have cohort 2."
+    *shared, _, ours, _, low, few, _ = describe_settings(settings, study.grid, told=["cohort"])
+    assert shared[0].startswith("The data set is ")
+    assert "The clients' optimiser is SGD (tuned learning rate, momentum = 0.83)." in shared
+    assert "the uplink transforms [SignFlip (hostile = 0.25" in shared[-1]
+    assert "None" not in " ".join(shared)
+    assert ours.startswith("ours uses the rule FedProx (")
+    assert "μ = 0.037" in ours
+    assert low.startswith("Runs with skew low use the partition Dirichlet (8 clients, α = 9.0")
+    assert few == "Runs with size few use clients per round = 2."
 
 
 def test_folders_arrays_and_addresses_stay_out():

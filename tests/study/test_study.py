@@ -84,7 +84,7 @@ def test_panels_and_columns():
         ("{a: 3}", "", "Variant 'a' must be a mapping of changes"),
         ("{a: }", "  conditions: {b: 3}", "Condition 'b' must be a mapping of changes"),
         ("{a: }", "  conditions: {b: {cohort: 13}}", "Variant 'a, b': experiment: Simulation.cohort is 13"),
-        ("[a]", "", "variants must be dictionary, got ('a',)"),
+        ("[a]", "", "variants is a list. Give each label its changes"),
         ("{a b: , a-b: }", "", "'a b' and 'a-b' would share the folder a-b"),
         ("{a: }", "  seeds: 0", "seeds must be greater than or equal to 1, got 0"),
         ("{a: }", "  seed: 2", "has no field 'seed'. Did you mean 'seeds'?"),

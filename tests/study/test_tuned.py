@@ -227,7 +227,7 @@ def test_a_search_that_is_still_on_its_way_loses_to_nobody(start, trials):
     assert not study.table()["settled"]["far"]
     assert study.differences().query("metric == 'loss'")["low"].item() > 0
     assert not clear(study)["far"]
-    assert "more thorough tuning may" in study.table("text")
+    assert "trials are too few to rule out better settings" in study.table("text")
 
 
 def test_a_start_at_which_nothing_changes_is_left():
@@ -366,3 +366,13 @@ def test_tuning_runs_probes_only_if_it_reads_them(tune, stop, is_needed):
     study = rs.Study("probed", {"a": probed}, tune=FEW | tune).run(None)
     assert ("drift" in study.tuning.variants["a"].curves()) == is_needed
     assert "drift" in study.runs["a"][0]
+
+
+def test_a_short_search_says_how_many_trials_would_do_and_keeps_the_seeds(tmp_path):
+    variants = {"slow": small(1e-4), "fast": small(0.1, rule=rs.rules.Scaffold())}
+    tune = {"trials": 3, "recheck": 0, "over": ["local.optimizer.lr"]}
+    assert rs.Study("s", variants, tune=tune).seeds == rs.Study("s", variants, tune=True).seeds == 15
+    verdict = rs.Study("s", variants, 2, tune=tune).run(tmp_path).report().verdict
+    assert "with the settings found" in verdict
+    assert "3 trials are too few to rule out better settings, and `tune: true` would take about 12" in verdict
+    assert rs.Study("s", variants, tune=tune).read(tmp_path).seeds == 2

@@ -63,8 +63,6 @@ def figure(regimes: RegimesResult) -> Figure:
             upper.set_title(literal(label))
     for panel in panels[:, 1:].flat:
         panel.set_ylabel("")
-    if number == 1:
-        out.suptitle(literal(regimes.name))
     _same_height(list(panels[0]))
     if regimes.block.cost_column == "rounds" and regimes.block.target is not None:
         _bits(panels[0, -1], regimes)

@@ -228,10 +228,9 @@ class Drawing:
             )  # fmt: skip
 
     def add_title(self, out: Figure) -> Figure:
-        """Add the sweep's name as title."""
-        seeds = len(self.outline.seeds)
-        name = literal(self.outline.name)
-        out.suptitle(name + (f" ({seeds} seeds)" if seeds > 1 else ""), fontsize="large")
+        """Say above the figure over how many seeds its results are averaged, if there are several."""
+        if (seeds := len(self.outline.seeds)) > 1:
+            out.suptitle(f"means of {seeds} seeds", fontsize="medium")
         return out
 
 

@@ -18,7 +18,7 @@ from raysim.study.estimates import Scale
 from ..records import Run, group_by_trial
 from ..search.adaptive import AdaptiveSearch
 from ..search.scores import scores_of
-from ..search.stages import as_special_case
+from ..search.stages import USUAL_TRIALS, as_special_case
 from ..single_sweep import Sweep
 from ..spaces import Listed
 from ..sweep_block import FINALISTS
@@ -27,10 +27,11 @@ from ..sweep_outline import SweepOutline
 MIN_LUCK = 0.0225  # what a search that has settled leaves in each field
 ALIKE = 1e-3  # runs of two rules that compute the same differ by rounding, which training amplifies
 LUCK_RULE = (
-    "The luck of a search, which stands beside its chosen values, is the root of "
-    f"f ({MIN_LUCK:g} k)² + s² / 2 + (g k² / 4)², in logarithms of that metric. Here f is its number of fields, s the "
+    "The tuning variance of a method, whose root stands beside its chosen values, is "
+    f"f ({MIN_LUCK:g} k)² + s² / 2 + (g k² / 4)², in logarithms of that metric. Here f is its number of "
+    "hyper-parameters, s the "
     "residual standard deviation of its three best trials on the seeds that they share, and g the gap from its best to "
-    "its third best distinct result, or 0 for a whole grid. If it has settled, k is 1, and else "
+    "its third best distinct result, or 0 for a whole grid. If the search has converged, k is 1, and else "
     "max(1, (2 + 8 f) / trials)."
 )
 
@@ -87,6 +88,10 @@ class TuningLuck:
         """Return whether little is left to gain for a variant."""
         return self._trials[label].has_settled
 
+    def shortage(self, label: str) -> tuple[int, int] | None:
+        """Return the trials of a search that has not converged, and about how many it needs; else None."""
+        return self._trials[label].shortage if label in self._trials else None
+
     def fields(self, label: str) -> list[str]:
         """Return the paths that were tuned."""
         return list(self._trials[label].definition.spaces) if label in self._trials else []
@@ -129,6 +134,14 @@ class _Trials:
         return not is_known or self._sampler.has_settled(
             self._points[:searched], self._scores[:searched], self._is_stuck
         )
+
+    @property
+    def shortage(self) -> tuple[int, int] | None:
+        """See ``TuningLuck.shortage``."""
+        trials = len(self._points)
+        needed = USUAL_TRIALS * (1 + len(self.definition.spaces))
+        is_short = trials < min(needed, self._sampler.size) and not self.has_settled
+        return (trials, needed) if is_short else None
 
     @functools.cached_property
     def luck(self) -> float:

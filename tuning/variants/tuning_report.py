@@ -10,13 +10,15 @@ import pandas as pd
 
 from raysim import spec
 from raysim.report import judging, units
+from raysim.report.field_labels import field_labels
 from raysim.report.headline import validates
 from raysim.report.written_table import WrittenTable, cross_table
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at, value_text
 from raysim.study import validation
 from raysim.study.grid import Grid
-from raysim.study.protocol import join_words, span_text
+from raysim.study.protocol import span_text
+from raysim.study.stated_settings import join_words
 from raysim.study.verdict import name_cells, quote_names
 
 from ..results import ranking
@@ -87,7 +89,7 @@ class TuningReport:
     def _describe_doubts(self, name: Callable[[list[str]], str]) -> Iterator[str]:
         """Yield each doubt once, with the variants that it applies to."""
         if unsettled := [label for label in self.sweep.variants if not self.luck.has_settled(label)]:
-            yield f"The search had not settled for {name(unsettled)}; more trials may find better values."
+            yield f"The search had not converged for {name(unsettled)}; more trials may find better values."
         yield from self._describe_twins()
         labels_by_text: dict[str, list[str]] = {}
         for label in self.sweep.variants:
@@ -126,15 +128,15 @@ class TuningReport:
             for path, value in self.sweep.winner_runs(label)[0].values.items():
                 texts[variant, short[path], condition] = value_text(value) + (EDGE if path in edges else "")
             texts[variant, "trials", condition] = str(len(self.sweep.variants[label].table()))
-            texts[variant, "luck", condition] = f"{luck[label]:.3f}".replace("inf", "unknown")
-        fields = [*short.values(), "trials", "luck"]
+            texts[variant, "tuning s.d.", condition] = f"{luck[label]:.3f}".replace("inf", "unknown")
+        fields = [*short.values(), "trials", "tuning s.d."]
         if self.grid is None:
             cells = {((v,), (f,)): texts.get((v, f, ""), "–") for v in grid.variants for f in fields}
-            names = ("variant",), ("field",)
+            names = ("variant",), ("hyper-parameter",)
         else:
             rows = [(v, f) for v in grid.variants for f in fields if any((v, f, c) in texts for c in levels)]
             cells = {(row, levels[c]): texts.get((*row, c), "–") for row in rows for c in levels}
-            names = ("variant", "field"), tuple(grid.axes) or ("condition",)
+            names = ("variant", "hyper-parameter"), tuple(grid.axes) or ("condition",)
         listed = self.chosen_values()
         title = ". ".join([listed.title, *(note[:-1] for note in listed.notes if note == EDGE_NOTE)])
         notes = tuple(note for note in listed.notes if note != EDGE_NOTE)
@@ -152,7 +154,7 @@ class TuningReport:
         sentences = [
             f"Each method is tuned{' under each condition' if self.grid else ''} with {span_text(numbers['trials'])} "
             f"trials, by {ranking.measure_in_words(block.metric, block.at)}.",
-            f"The tuned fields are {join_words(short_names(paths).values())}; each method tunes those that it has."
+            f"We tune {join_words(field_labels(paths).values())}, as far as a method has them."
             if paths
             else "",
             f"The search is {block.search}{stages}; each trial runs on "
@@ -161,7 +163,7 @@ class TuningReport:
             self._describe_held_out(),
             ""
             if numbers["settled"].all()
-            else f"Of {len(numbers)} searches, {(~numbers['settled']).sum()} had not settled.",
+            else f"Of {len(numbers)} searches, {(~numbers['settled']).sum()} had not converged.",
             *self.sweep.describe_switched_off(),
             LUCK_RULE,
             self.sweep.missing(),

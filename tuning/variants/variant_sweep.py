@@ -473,7 +473,12 @@ class VariantSweep:
         target = judging.target_of(outline.block.at)
         samples = read_samples(curves, metric, target, last=1, luck=tuning.luck_by_label(metric))
         return PairwiseTests(
-            metric, samples, outline.mode, Grid.without_conditions(samples), includes=tuning.includes
+            metric,
+            samples,
+            outline.mode,
+            Grid.without_conditions(samples),
+            includes=tuning.includes,
+            shortage=tuning.shortage,
         )
 
     def missing(self) -> str:

@@ -62,7 +62,7 @@ function curveOf({label, xs, ys, low, high, style, colour}, {x, y}, {kind}) {
   return {
     id: label,
     name: label,
-    ...lookOf(colour),
+    ...lookOf(colour, kind === "search" || kind === "sweep" ? undefined : colour), // so that coinciding curves both show
     ...(style === "dashed" && {dash: DASHES[1]}),
     scatter: style === "points" || style === "chosen",
     trials: kind === "search" || kind === "sweep",

@@ -109,7 +109,7 @@ function Head() {
   `;
   return html`
     <header>
-      <h1>raysim <span class="quiet">${server.root}</span></h1>
+      <h1>raysim <span class="quiet">· folder ${server.root}</span></h1>
       <nav aria-label="pages">
         ${tab("runs", "runs")} ${!server.report && tab("start", "new run")} ${server.cluster && tab("cluster", "cluster")}
       </nav>
