@@ -307,6 +307,7 @@ class Simulation(Plugin):
         """
         return spec.build_experiment(Simulation, text, spec.read(text, overrides or ()), name)
 
+    @hinted
     def replaced(self, changes: Mapping[str, Any] | None = None, /, **fields: Any) -> Simulation:
         """Return a validated copy with some fields replaced.
 

@@ -21,12 +21,13 @@ if TYPE_CHECKING:  # type checkers know the files by their folder only
         folder_reports,
         run_cache,
         spaces,
+        sweep_block,
         sweep_folder,
         sweep_outline,
     )
     from tuning.earlier import released_fields  # noqa: F401
     from tuning.population import agreement, divisible, stack_runs  # noqa: F401
-    from tuning.regimes import Regimes
+    from tuning.regimes import Regimes, regimes_config  # noqa: F401
     from tuning.results import figures, table, verdict  # noqa: F401
     from tuning.sweep import Sweep, sweep, sweep_in
     from tuning.tune.adaptive_searcher import AdaptiveSearcher as AdaptiveSearcher
@@ -39,6 +40,7 @@ else:
     sweep_in = import_module(".sweep", __name__).sweep_in
     sweep = import_module(".sweep", __name__).sweep
     _FOLDERS = {"released_fields": "earlier", "for_study": "variants", "variant_sweep": "variants"}
+    _FOLDERS |= {"regimes_config": "regimes"}
     _FOLDERS |= dict.fromkeys(("figures", "table", "verdict"), "results")
     _FOLDERS |= dict.fromkeys(("agreement", "divisible", "stack_runs"), "population")
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, overload
 import pandas as pd
 
 from raysim import old_names
+from raysim.core.common.name_hints import refuse_member
 from raysim.core.plugin import ConfigError
 from raysim.core.warning_categories import ResultWarning
 from raysim.engine.machine.torch_defaults import torch_defaults
@@ -91,6 +92,11 @@ class Sweep:
         self.folder = None if folder is None else as_place(folder)
         self.runs: list[Run] = []
         self._why_no_experiment = "This sweep has only an outline, and no experiment."
+
+    if not TYPE_CHECKING:  # which would take any name for granted
+
+        def __getattr__(self, name: str) -> Any:
+            return refuse_member(self, name)
 
     def __repr__(self) -> str:
         fields = ", ".join(self.outline.spaces) or "no field"

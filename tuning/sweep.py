@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from raysim.core.common.name_hints import hinted
 from raysim.core.plugin import ConfigError, shown
 from raysim.files.folder_names import expanded
 from raysim.simulation import Simulation
@@ -31,6 +32,7 @@ from .variants import definitions
 from .variants.variant_sweep import VariantSweep
 
 
+@hinted
 def sweep(
     experiment: Simulation | str | Path,
     over: dict[str, Any] | Sequence[str] | None = None,

@@ -24,6 +24,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from raysim import spec
+from raysim.core.common import value_hints
 from raysim.core.plugin import (
     ConfigError,
     Count,
@@ -220,7 +221,8 @@ def read_block(tree: Any, name: str = "sweep") -> SweepConfig:
 def _require_field(name: str, key: Any, value: Any) -> None:
     known = field_types(SweepConfig)
     if key not in known:
-        raise ConfigError(f"{name} has no field {shown(key)}. {suggestion(key, [*known, 'trials'])}")
+        advice = value_hints.for_key(str(key), "", known) or suggestion(key, [*known, "trials"])
+        raise ConfigError(f"{name} has no field {shown(key)}. {advice}".strip())
     if key == "search" and isinstance(value, dict):  # a searcher of Ray Tune, as a folder records it
         return
     if key == "search" and not isinstance(value, OfRayTune) and value not in SEARCHES:

@@ -159,7 +159,8 @@ class OpenSweep(ReleasedRoutes):
         for trial, seed in (key for key in self.search.due if key not in self._ended):
             point = self.search.points[trial]
             record = self._records and self._records.of_point(point)
-            if record and (run := self._spare.get((record.key, seed))):
+            spare = (self._spare.get((key, seed)) for key in (record.keys if record else ()))
+            if run := next(filter(None, spare), None):
                 self._add(replace(run, trial=trial, values=point), is_reused=True)
         return True
 

@@ -24,13 +24,24 @@ def describe(
         Path | None,
         typer.Option(metavar="FOLDER", help="Write the whole reference into this folder, as Markdown."),
     ] = None,
+    schema: Annotated[
+        bool, typer.Option("--schema", help="Print a JSON Schema of experiment files, for editors.")
+    ] = False,
 ) -> None:
     """List all parts, describe one with its fields, or explain a column of the metrics."""
     from rich.console import Console
 
     from raysim import describe as known
 
-    if write is not None:
+    if schema:
+        from raysim.describe.schema import schema_text
+
+        if name or yaml or write:
+            raise config_error(
+                "--schema covers whole experiments: give nothing else, and save its output with >."
+            )
+        typer.echo(schema_text(), nl=False)
+    elif write is not None:
         if name or yaml:
             raise config_error("--write writes the whole reference: give no name, and omit --yaml.")
         _write_reference(expand_home(write), context.find_root().command)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 from pathlib import Path
 from typing import Annotated
@@ -77,6 +78,7 @@ def new(
         _write(
             file, example.replace("examples/quickstart.yaml", " ".join(shlex.quote(str(file)).splitlines()))
         )
+        _write_schema(file)
         typer.echo(f"1,000 clients learn to read digits. Run it: {command('run', file)}")
         return
     from raysim.experiment_file import read_file
@@ -92,6 +94,7 @@ def new(
     except BaseException:
         file.unlink()
         raise
+    _write_schema(file)
     typer.echo("\n".join(draft.report()))
     typer.echo(f"To choose otherwise, edit {file}, or delete it and give --target or --clients.")
     typer.echo(f"Run it: {command('run', file)}")
@@ -106,10 +109,20 @@ def _free(out: Path | None, name: str) -> Path:
 
 
 def _write(file: Path, text: str) -> None:
+    from raysim.describe import schema
+
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text, encoding="utf-8")
+        file.write_text(schema.LINK + text, encoding="utf-8")
     except OSError as error:
         raise config_error(
             f"{file} cannot be written: {error.strerror}. Choose another file with --out."
         ) from None
+
+
+def _write_schema(file: Path) -> None:
+    """Write the schema beside an experiment, so that editors complete and check its fields."""
+    from raysim.describe import schema
+
+    with contextlib.suppress(OSError):  # the experiment runs without it
+        file.with_name(schema.FILE).write_text(schema.schema_text(), encoding="utf-8")

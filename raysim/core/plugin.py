@@ -11,6 +11,7 @@ import dataclasses
 import functools
 import inspect
 import itertools
+import operator
 import re
 import types
 import typing
@@ -19,7 +20,7 @@ from typing import Annotated, Any, ClassVar
 
 from pydantic import ConfigDict, Field, InstanceOf, TypeAdapter, ValidationError
 
-from raysim.core.common import name_hints
+from raysim.core.common import name_hints, value_hints
 from raysim.core.traits import keep_fields_required
 from raysim.core.values import LEVELS, NotPlain, plain
 
@@ -29,6 +30,7 @@ Probability = Annotated[float, Field(ge=0, le=1)]
 BelowOne = Annotated[float, Field(ge=0, lt=1)]
 Count = Annotated[int, Field(ge=1)]
 CountOrZero = Annotated[int, Field(ge=0)]
+P = typing.TypeVar("P", bound="Plugin")
 _PLAIN = (int, float, str, tuple, list, dict, type(None))
 _FIRST = 6  # entries of a long list to show in a repr
 
@@ -36,9 +38,13 @@ _FIRST = 6  # entries of a long list to show in a repr
 class ConfigError(ValueError):
     """Raised for an experiment that cannot run as written. The message gives the field, its value and the fix."""
 
+    is_about_input = True
+
 
 class DataError(RuntimeError):
     """Raised for data that cannot be read. The message lists the missing files and how to get them."""
+
+    is_about_input = True
 
 
 class _NoFields:
@@ -71,6 +77,9 @@ class Plugin:
     neutral_values: ClassVar[dict[str, Any]] = {}
     """The values of tuned fields with which the part is a simpler method, such as ``{"lr": 1.0}`` for a server's step.
     Tuning tries them. A field without an entry has 0 if it allows that, unless it is a learning rate; None has none."""
+
+    other_names: ClassVar[dict[str, str]] = {}
+    """Further names of fields, each with the field that it stands for."""
 
     def __post_init__(self) -> None:
         """Check every field against its annotation, then call ``check`` for conditions on several fields."""
@@ -118,6 +127,20 @@ class Plugin:
     def warnings_in(self, experiment: Any) -> Iterator[str]:
         """Yield other warnings about its use in this ``Simulation``, for the start of a run."""
         yield from ()
+
+
+def with_other_names(cls: type[P]) -> type[P]:
+    """Let a part take its ``other_names`` as arguments, and have them as attributes."""
+    initialise = cls.__init__
+
+    @functools.wraps(initialise)
+    def renaming(self: P, *given: Any, **named: Any) -> None:
+        initialise(self, *given, **{cls.other_names.get(name, name): value for name, value in named.items()})
+
+    cls.__init__ = renaming
+    for other, name in cls.other_names.items():
+        setattr(cls, other, property(operator.attrgetter(name)))
+    return cls
 
 
 def _deeper(plugin: Plugin, levels: int) -> bool:
@@ -226,6 +249,8 @@ def _validate_value(where: str, adapter: TypeAdapter, value: Any) -> Any:
     try:
         return adapter.validate_python(value, strict=True)
     except ValidationError as error:
+        with contextlib.suppress(ValidationError):  # the quantised spaces of Ray Tune draw 16.0 for 16
+            return adapter.validate_python(_with_integers(value), strict=True)
         if isinstance(value, (str, Plugin)) and any(e["type"] == "tuple_type" for e in error.errors()):
             try:  # a single entry needs no list
                 return _validate_value(where, adapter, (value,))
@@ -233,9 +258,17 @@ def _validate_value(where: str, adapter: TypeAdapter, value: Any) -> Any:
                 if isinstance(value, Plugin):
                     raise
         cure = " In YAML a text that looks like this needs quotes." if _wants_text(error, value) else ""
+        field = where.rpartition(".")[2]
         if "is_instance_of" in str(error):
-            cure = _part_cure(where.rpartition(".")[2], value) or cure
+            cure = _part_cure(field, value) or cure
+        cure = value_hints.for_value(field, value, [e["type"] for e in error.errors()]) or cure
         raise ConfigError(f"{where} {_reason(error)}, got {shown(value)}.{cure}") from None
+
+
+def _with_integers(value: Any) -> Any:
+    if isinstance(value, tuple):
+        return tuple(map(_with_integers, value))
+    return int(value) if type(value) is float and value.is_integer() and abs(value) < 2**53 else value
 
 
 def _part_cure(field: str, value: Any) -> str:

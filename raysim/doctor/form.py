@@ -37,7 +37,7 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
     except (ConfigError, DataError) as error:
         return [Diagnosis("problem", "experiment", str(error))] if here else []
     texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
-    what, execution, advice = f"clients train in the form {ready.form!r}", simulation.execution, ""
+    what, execution, advice = f"clients train with the backend {ready.form!r}", simulation.execution, ""
     if ready.form == "fastest":
         what = f"the run will time the forms {', '.join(ready.forms)}"
     elif ready.form == "own":

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import warnings
 from dataclasses import dataclass
-from typing import Literal
+from typing import ClassVar, Literal
 
 import numpy as np
 from torch import nn
@@ -19,7 +19,7 @@ from raysim.core.gpu_arithmetic import Arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.core.optimizer_calls import state_width
-from raysim.core.plugin import ConfigError, Count, Plugin
+from raysim.core.plugin import ConfigError, Count, Plugin, with_other_names
 from raysim.core.warning_categories import PerformanceWarning
 from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import examples_of
@@ -35,6 +35,7 @@ from raysim.network.function import NetworkFunction
 __getattr__ = old_names.names(__name__)
 
 
+@with_other_names
 @hinted
 @dataclass(frozen=True)
 class Execution(Plugin):
@@ -46,11 +47,11 @@ class Execution(Plugin):
     ``loop``, or as ``stacked`` if they are small, train four clients or more in a block, and have no convolutions,
     recurrent layers or batch normalisation. On a GPU chains run as ``inplace`` too, and other networks as ``stacked``,
     or as ``loop`` if a block is a single client with about a million parameters or more.
-    The doctor names an experiment's form, and the layer that rules out ``fused``.
-    ``fastest`` times the forms on the first block instead and records its choice.
-    In the form ``own``, each client trains a plain copy of your network. A run takes it by itself for a torch optimiser
-    or a training function in ``Local``, and for a network that the other forms would not train as PyTorch does.
-    ``Local.privacy`` runs in the form ``private``.
+    The doctor names an experiment's backend, and the layer that rules out ``fused``.
+    ``fastest`` times the backends on the first block instead and records its choice.
+    With ``own``, each client trains a plain copy of your network. A run takes it by itself for a torch optimiser
+    or a training function in ``Local``, and for a network that the other backends would not train as PyTorch does.
+    ``Local.privacy`` runs with the backend ``private``.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
     ``Placement.threads`` threads. Its results are bit-identical on any number of threads and on any CPU.
@@ -58,7 +59,8 @@ class Execution(Plugin):
     Paper: none.
 
     Args:
-        form: "auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled" or "own".
+        form: the backend: "auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled" or "own". You may write
+            ``backend`` for this field.
         block: clients per block, the unit of training and of summation; None chooses by the size of the model.
         precision: "float32"; "tf32", in which GPUs multiply matrices and convolve with 11 significant bits, in training
             and evaluation, and CPUs as in float32; or "bfloat16" for torch's autocast: local training then computes the
@@ -67,6 +69,8 @@ class Execution(Plugin):
         deterministic: whether GPUs use algorithms that give bit-identical results each time, where torch has them, and
             warn where it has none. False is faster for some networks. CPUs always give bit-identical results.
     """
+
+    other_names: ClassVar[dict[str, str]] = {"backend": "form"}
 
     form: Literal["auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled", "own"] = "auto"
     block: Count | None = None
@@ -77,8 +81,8 @@ class Execution(Plugin):
         """Refuse autocast for forms that do not use torch's layers."""
         if self.precision == "bfloat16" and self.form in FORMS and not FORMS[self.form].autocasts:
             raise ConfigError(
-                f"Execution.precision {self.precision!r} is torch's autocast, but the form {self.form!r} computes "
-                "without torch's layers, in float32. Use form 'auto', 'stacked', 'loop' or 'compiled' with it."
+                f"Execution.precision {self.precision!r} is torch's autocast, but the backend {self.form!r} computes "
+                "without torch's layers, in float32. Use 'auto', 'stacked', 'loop' or 'compiled' with it."
             )
 
     @property

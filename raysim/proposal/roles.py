@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Sequence
 
 import numpy as np
@@ -38,6 +39,9 @@ def marks_test(column: SurveyedColumn) -> bool:
     return names.part_of(column.name) in ("test", "validation")
 
 
+_JOINED_TARGET = re.compile(r"(target|label)(var|variable|val|value|col|column)|(class|y)(target|label)")
+
+
 def target(
     columns: Sequence[SurveyedColumn], unlabelled: Collection[str]
 ) -> tuple[SurveyedColumn, str] | None:
@@ -62,6 +66,7 @@ def target(
     by_name = [
         *called([word for word in names.TARGETS if word != "y" or not coordinates]),
         *(c for c in reversed(plain) if names.has(c.name, ("target", "label"))),
+        *(c for c in reversed(plain) if any(map(_JOINED_TARGET.fullmatch, words[c.name]))),
         *(c for c in called(["class"]) if c in (*plain[:1], *last)),  # elsewhere often that of a ticket
         *(c for c in called(names.EVENTS) if c in plain),
         *(c for c in last if names.has(c.name, (*names.EVENTS, "class"))),

@@ -56,6 +56,8 @@ class Alias:
     def __call__(self, **given: Any) -> Rule:
         """The rule with these fields."""
         fields, server = self.split_fields(given, python=True)
+        if self.server and "lr" not in server:
+            raise ConfigError(f"{self.name} needs the server's learning rate, as in {self.name}(lr=0.01).")
         if self.server:
             fields["server"] = self.server(**server)
         return self.rule(**fields)

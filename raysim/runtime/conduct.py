@@ -37,8 +37,10 @@ from raysim.runtime.preparation.device_advice import advice, computes
 from raysim.runtime.preparation.resume_choices import ResumeChoices
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.simulation import Simulation
+from raysim.spec.writing import own_objects
 from raysim.stored import checkpoint
 from raysim.stored.manifest import CheckpointError
+from raysim.user_code import as_built
 
 T = TypeVar("T")
 LATE = (
@@ -177,6 +179,10 @@ class Conductor:
         return restarts.repeat_attempt(attempt, self._found, self._give_up)
 
     def _begin(self, resumed: ResumeChoices | None, read: Dataset | None) -> None:
+        parts = own_objects(self._simulation)
+        if resumed is None:
+            as_built.undo_last_run(parts)
+        self._hosts.enter_context(as_built.note_changes(parts))
         with self._log.warnings_added():
             ready = prepare(self._simulation, resumed, read, self._found, try_rule=find_rule_obstacle)
             if self._folder and self._gave_up:

@@ -30,8 +30,10 @@ from raysim.runtime.listeners.events import EventLog, Hook, Listeners, Watch, Wa
 from raysim.runtime.listeners.logged_runs import Loggers, RunLogging
 from raysim.runtime.outcome import Outcome
 from raysim.simulation import Simulation
+from raysim.spec.writing import own_objects
 from raysim.stored import origin, owner, reading, same_experiment, storage
 from raysim.stored.moved_files import is_there
+from raysim.user_code import as_built
 
 
 @hinted
@@ -89,6 +91,7 @@ def drive(
         on_event: see ``Simulation.run``.
         group: loggers of the study that the run belongs to; None to start the run's own.
     """
+    as_built.undo_last_run(own_objects(simulation))  # before its record is written
     simulation = with_absolute_paths(simulation)
     with _new_folder(simulation, folder) as place:
         listeners = _listeners(simulation, place, progress, watch, on_event, group)
@@ -122,6 +125,7 @@ def with_absolute_paths(simulation: Simulation) -> Simulation:
     return simulation if IN_JOB in os.environ else absolute(simulation)
 
 
+@hinted
 @torch_defaults()
 def resume(
     folder: str | Path,

@@ -47,7 +47,7 @@ from raysim.runtime.preparation.device import RuleTrial
 from raysim.runtime.preparation.execution_stage import choose_computing
 from raysim.runtime.preparation.message_stage import build_channel, build_times, with_named_nodes
 from raysim.runtime.preparation.network_choice import tell_of_plain_copies
-from raysim.runtime.preparation.network_stage import Networks, build_network
+from raysim.runtime.preparation.network_stage import Networks, build_network, warn_of_second_softmax
 from raysim.runtime.preparation.resume_choices import ResumeChoices
 from raysim.runtime.preparation.single_clients import block_for_optimizer
 from raysim.runtime.preparation.sizes import ByteSizes, sizes_of
@@ -255,6 +255,7 @@ def _prepare_on(
     if resumed is None:
         require_warm_up_ends(sim, networks.module, network, dataset, shards)
     tell_of_plain_copies(sim, network, resumed is not None)
+    warn_of_second_softmax(sim, network)
     keep = sim.keep or kept_by_rule(sim.rule, network)
     layout = layout_of(network, keep)
     layout.local(sim.local)  # refuses settings for layers that the network does not have

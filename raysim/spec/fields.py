@@ -27,7 +27,8 @@ def field_at(part: Plugin, path: str) -> tuple[Any, Any]:
     """
     value: Any = part
     annotation: Any = type(part)
-    for key in path.split("."):
+    for written in path.split("."):
+        key = value.other_names.get(written, written) if isinstance(value, Plugin) else written
         if isinstance(value, (tuple, list)) and (index := entry(key, len(value))) is not None:
             value = value[index]
         elif isinstance(value, Plugin) and key in field_types(type(value)):

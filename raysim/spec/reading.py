@@ -16,6 +16,7 @@ A sweep starts from a built experiment, and ``apply_changes`` takes it through s
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import sys
 import typing
@@ -24,6 +25,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from raysim import old_names
+from raysim.core.common import value_hints
 from raysim.core.common.usual_names import FIELDS
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, fields_of, shown
 from raysim.core.warning_categories import ReproducibilityWarning
@@ -32,9 +34,10 @@ from raysim.spec.fields import plugins_in
 from raysim.spec.registry import look_up, suggestion
 from raysim.spec.writing import OwnPart, own_parts
 from raysim.spec.yaml_text import read_yaml
-from raysim.user_code.fingerprint import fingerprint, same_prints
 from raysim.user_code.header import code_folders, missing_parts, recorded_code
 from raysim.user_code.import_paths import import_by_path, is_import_path, looked_for_in, path_of
+from raysim.user_code.record import record_of
+from raysim.user_code.record_text import same_prints
 
 __getattr__ = old_names.names(__name__)
 
@@ -108,7 +111,7 @@ def changed_code(text: str, experiment: Plugin) -> list[OwnPart]:
     is_edited = lambda then, now: (
         then.partition(" ")[0] == now.partition(" ")[0] and not same_prints(then, now)
     )
-    return [part for part in parts if is_edited(recorded[part.where], fingerprint(part.thing))]
+    return [part for part in parts if is_edited(recorded[part.where], record_of(part.thing))]
 
 
 def name_it(tree: dict[str, Any], *names: str) -> None:
@@ -134,12 +137,14 @@ def build(cls: type[P], tree: dict[str, Any], where: str, named: bool = True) ->
         ConfigError: a field is unknown or missing, or refuses its value.
     """
     hints = field_types(cls)
-    given = {name: value for name, value in tree.items() if not (named and name == "name")}
+    given = {cls.other_names.get(k, k): value for k, value in tree.items() if not (named and k == "name")}
     for name in given:
         if name not in hints:
-            raise ConfigError(
-                f"{where}: {cls.__name__} has no field {shown(name)}. {suggestion(name, hints)}"
+            usual = value_hints.for_key(str(name), given[name], hints)
+            advice = _find_owner(name, given, hints) or (
+                f"{usual}Known: {', '.join(hints)}." if usual else suggestion(name, hints)
             )
+            raise ConfigError(f"{where}: {cls.__name__} has no field {shown(name)}. {advice}")
     values = tree.built_fields() if isinstance(tree, Edit) else {}
     for name, value in given.items():
         place = name if where == "experiment" else f"{where}.{name}"
@@ -154,6 +159,18 @@ def build(cls: type[P], tree: dict[str, Any], where: str, named: bool = True) ->
         return cls(**values)
     except ConfigError as error:
         raise ConfigError(f"{where}: {error}") from None
+
+
+def _find_owner(name: str, given: dict[str, Any], hints: dict[str, Any]) -> str:
+    """Return where an unknown field belongs if one of the parts beside it has it, in a sentence; else ""."""
+    for field, value in given.items():
+        tree = {"name": value} if isinstance(value, str) else value
+        if not isinstance(tree, dict) or is_import_path(tree.get("name")) or not plugins_in(hints.get(field)):
+            continue
+        with contextlib.suppress(ConfigError):
+            read_value(hints[field], {**tree, name: given[name]}, field)
+            return f"It belongs to {field}: put it inside that, or write {field}.{name}."
+    return ""
 
 
 def read_value(hint: Any, value: Any, where: str) -> Any:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import re
 from collections.abc import Collection
 from typing import Any
 
@@ -146,6 +147,9 @@ def look_up(tree: dict[str, Any], kinds: list[type[Plugin]], where: str, plain: 
     module, dot, thing = name.rpartition(".")
     if dot and is_import_path(f"{module}:{thing}"):
         also += f"Code of your own is named with a colon, {module}:{thing}. "
+    if call := re.fullmatch(r"(?:[\w.]+\.)?(\w+)\((.*)\)", name):
+        written = ", ".join(filter(None, [f"name: {call[1]}", call[2].replace("=", ": ")]))
+        raise ConfigError(f"{where}: {shown(name)} is Python. In YAML, write {{{written}}}.")
     raise ConfigError(
         f"{where}: there is no {kind} {shown(name)}. {also}{suggestion(name, choices, aliases)}"
     )

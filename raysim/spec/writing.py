@@ -14,7 +14,7 @@ from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt
 from raysim.metrics import OwnMetric
 from raysim.spec.registry import classes, part_types
 from raysim.spec.yaml_text import write_yaml
-from raysim.user_code.import_paths import path_of
+from raysim.user_code.import_paths import is_own, path_of
 
 
 def dump(simulation: Plugin) -> str:
@@ -123,6 +123,13 @@ def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
         for place, part in entries.items():
             if isinstance(part, Plugin):
                 yield from own_parts(part, place)
+
+
+def own_objects(plugin: Plugin) -> list[object]:
+    """Return the objects of the user's classes that run in the rounds of an experiment."""
+    parts = (part for part in own_parts(plugin) if not part.where.startswith(("loggers", "data", "model")))
+    things = (part.instance if part.is_class else part.thing for part in parts)
+    return [thing for thing in things if is_own(type(thing).__module__) and not isinstance(thing, type)]
 
 
 def _extends_settings(cls: type[Plugin]) -> bool:

@@ -11,6 +11,8 @@ PyYAML parses the text. Its safe loader would accept some mistakes in silence, s
 
 from __future__ import annotations
 
+import contextlib
+import difflib
 import math
 import re
 from pathlib import Path
@@ -143,7 +145,7 @@ def read_text(path: Path, what: str) -> str:
             content = file.read(most + 1)
     except (OSError, ValueError) as error:  # ValueError: a zero in the path
         reason = getattr(error, "strerror", None) or "it is not a text file"
-        raise ConfigError(f"{what} {path} cannot be read: {reason}.") from None
+        raise ConfigError(f"{what} {path} cannot be read: {reason}.{_similar_file(path)}") from None
     cut = len(content) > most
     try:
         text = "" if cut else decode_text(content)
@@ -152,6 +154,15 @@ def read_text(path: Path, what: str) -> str:
     if cut or len(text) > LENGTH:
         raise ConfigError(f"{what} {path} cannot be read: it has more than {LENGTH:,} characters.")
     return text
+
+
+def _similar_file(path: Path) -> str:
+    """Return a sentence, after a space, that names a YAML file with nearly the name of a missing one; else ""."""
+    with contextlib.suppress(OSError, ValueError):
+        names = [file.name for file in path.parent.glob("*.y*ml") if not path.exists()]
+        for name in difflib.get_close_matches(path.name, names, 1, 0.8):
+            return f" Did you mean {path.with_name(name)}?"
+    return ""
 
 
 class _Values:
@@ -268,7 +279,11 @@ def _problem(error: yaml.YAMLError, text: str) -> str:
     if mark is None:
         return f"{problem}."
     near = text.splitlines()[max(0, mark.line - 1) : mark.line + 1]
-    return f"{_place(mark)}: {problem}.{_hint(problem, near)}"
+    if "could not find expected ':'" in problem and (begun := getattr(error, "context_mark", None)):
+        mark = begun
+        near = text.splitlines()[mark.line : mark.line + 1]
+    line = f" The line is {shown(near[-1])}." if near and near[-1].strip() else ""
+    return f"{_place(mark)}: {problem}.{line}{_hint(problem, near)}"
 
 
 def _hint(problem: str, near: list[str]) -> str:
@@ -278,6 +293,12 @@ def _hint(problem: str, near: list[str]) -> str:
         return " There is a non-breaking space, perhaps copied from a web page. Replace it."
     if "escape" in problem or "hexdecimal" in problem:  # libyaml's spelling
         return " Put text with backslashes, such as a formula or a Windows path, in single quotes."
+    if any(re.match(r"\s*[\w.]+\s*(:[^\s]|=)", line) for line in near):
+        return " A field is written as name: value, with a colon and a space."
+    if "',' or '" in problem:
+        return " Close the bracket that was opened before, and put commas between its entries."
+    if "mapping values are not allowed" in problem or "expected key" in problem or "<block end>" in problem:
+        return " Fields of one mapping must have the same indentation, and a text with a colon needs quotes."
     quoted = "cannot start any token" in problem or "undefined alias" in problem
     return " A word that begins with such a character needs quotes." if quoted else ""
 

@@ -17,7 +17,7 @@ def experiment(layer, steps=20, **changes):
 
 
 SAID = {
-    "in the form 'fused'": experiment(nn.GELU),
+    "with the backend 'fused'": experiment(nn.GELU),
     "'loop', not 'fused': layer '2' (Softplus) calls softplus": experiment(nn.Softplus),
     "'inplace', not 'fused': a round is too short": experiment(nn.ReLU),
     "no formula for Armijo": experiment(nn.GELU, local=rs.Local(rs.optimizers.Armijo(lr=1.0), steps=9)),
@@ -57,4 +57,4 @@ def test_the_command_needs_no_cluster(tmp_path, monkeypatch, capsys):
     (tmp_path / "sim.yaml").write_text(digits().to_yaml())
     with pytest.raises(SystemExit, match="0"):
         main(["doctor", "--experiment", str(tmp_path / "sim.yaml")])
-    assert "clients train in the form 'inplace'" in capsys.readouterr().out
+    assert "clients train with the backend 'inplace'" in capsys.readouterr().out

@@ -98,7 +98,7 @@ class AdaptiveSearcher(StageSearcher):
             raise ConfigError(
                 "AdaptiveSearcher needs a metric and a mode: tune.TuneConfig(metric='loss', mode='min')."
             )
-        space = ParamSpace(config)
+        space = ParamSpace(config, self._first_configs)
         if self._candidates and space.spaces != self._require_space().spaces:
             raise ConfigError("This AdaptiveSearcher has searched another param_space. Make a new one.")
         self._space = space
@@ -178,6 +178,10 @@ class AdaptiveSearcher(StageSearcher):
         )
         points = [each.point for each in self._candidates if each.score is not None]
         scores = _mark_explosions([each.score for each in self._candidates if each.score is not None])
+        # Restored trials that have been silent for long may still run. A middling score keeps the search off them.
+        silent = [each.point for each in self._candidates if each.score is None]
+        scores += [statistics.median_low(scores or [math.inf])] * len(silent)
+        points += silent
         first = given + [point for point in search.first_stage() if point not in given]
         if untried := [point for point in first if point not in points]:
             return untried

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import functools
 import numbers
 import operator
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -21,12 +22,20 @@ from .given_objects import has_range, is_a, read_domain
 Keys = tuple[Any, ...]
 """The way to a value through nested dictionaries and lists."""
 
+_PLACEHOLDER = "__ref_ph"  # begins the tuples of ray.tune.impl.placeholder
 MIN_LOG_RATIO = 10  # a narrower logarithmic range holds too few round values, and is searched as a linear one
 MAX_LISTED = 20  # a range with so few values is searched as a list, so that each can be reached
 
 
 class ParamSpace:
     """The domains of a ``param_space``, wherever they are in it.
+
+    Tune shows a searcher placeholders for choices that are no plain values, such as classes or NumPy's integers. What
+    they stand for is unknown here, so a value in a first configuration is taken as one more choice.
+
+    Args:
+        config: the ``param_space``.
+        first_configs: configurations to try first.
 
     Attributes:
         spaces: by dotted path. A choice among anything but numbers lists its indices, as text.
@@ -35,7 +44,7 @@ class ParamSpace:
         ConfigError: there is no domain, or one that the search cannot use.
     """
 
-    def __init__(self, config: dict[str, Any]) -> None:
+    def __init__(self, config: dict[str, Any], first_configs: Sequence[dict[str, Any]] = ()) -> None:
         self.spaces: dict[str, Space] = {}
         self._paths: dict[Keys, str] = {}
         self._choices: dict[str, list[Any]] = {}
@@ -44,14 +53,14 @@ class ParamSpace:
             if path in self.spaces:
                 raise ConfigError(f"param_space has {path} twice, nested and with dots. Rename one of them.")
             self._paths[keys] = path
-            self.spaces[path] = self._read_space(path, domain)
+            self.spaces[path] = self._read_space(path, domain, _values_at(keys, first_configs))
         if not self.spaces:
             raise ConfigError(
                 "param_space has nothing to search. Add a domain, such as {'lr': tune.loguniform(1e-3, 1)}."
             )
         self._varied = {keys[0]: config[keys[0]] for keys in self._paths}
 
-    def _read_space(self, path: str, domain: Any) -> Space:
+    def _read_space(self, path: str, domain: Any, first: list[Any]) -> Space:
         if not is_a(domain, "Categorical"):
             return _read_range(path, domain)
         values = [value.item() if isinstance(value, np.generic) else value for value in domain.categories]
@@ -62,6 +71,9 @@ class ParamSpace:
             )
         if all(type(value) in (int, float) for value in values):
             return Listed(tuple(sorted(set(values))))
+        if any(type(value) is tuple and value[:1] == (_PLACEHOLDER,) for value in values):
+            for value in first:
+                values += [] if value in values else [value]
         self._choices[path] = values
         return Listed(tuple(map(str, range(len(values)))))
 
@@ -110,6 +122,14 @@ class ParamSpace:
         if not isinstance(value, numbers.Real) or not space.low <= float(value) <= space.high:
             return None
         return round(float(value)) if space.whole else float(value)
+
+
+def _values_at(keys: Keys, configs: Sequence[dict[str, Any]]) -> list[Any]:
+    found = []
+    for config in configs:
+        with contextlib.suppress(LookupError, TypeError):  # ``point_of`` reports it
+            found.append(functools.reduce(operator.getitem, keys, config))
+    return found
 
 
 def _read_range(path: str, domain: Any) -> Space:

@@ -5,6 +5,7 @@ Nothing here imports torch, except the search for a class in all of raysim's pac
 
 from __future__ import annotations
 
+import dataclasses
 import difflib
 import functools
 import inspect
@@ -13,6 +14,7 @@ from collections.abc import Callable, Collection
 from importlib import import_module
 from typing import Any, NoReturn, TypeVar
 
+from raysim.core.common import short_tracebacks
 from raysim.core.common.usual_names import FIELDS, METHODS, STRATEGIES, SYNONYMS
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -131,6 +133,8 @@ def hinted(target: F) -> F:
     if "__init__" in vars(target):
         noun = "field" if "__dataclass_fields__" in vars(target) else "argument"
         target.__init__ = _with_hints(vars(target)["__init__"], target.__name__, noun)
+    if "__setattr__" in vars(target) and dataclasses.is_dataclass(target):
+        target.__setattr__ = _with_advice_on_changes(vars(target)["__setattr__"])
     return target  # type: ignore[return-value]  # it is the same class
 
 
@@ -144,6 +148,21 @@ def add_hints(package: str) -> None:
     vars(module)["__getattr__"] = functools.partial(refuse_export, package)
 
 
+def _with_advice_on_changes(assign: Callable[[Any, str, Any], None]) -> Any:
+    def refuse(part: Any, name: str, value: Any) -> None:
+        try:
+            return assign(part, name, value)
+        except dataclasses.FrozenInstanceError:
+            is_whole = hasattr(type(part), "replaced")
+        copy = f"sim = sim.replaced({name}=...)" if is_whole else f'sim.replaced({{"FIELD.{name}": ...}})'
+        raise dataclasses.FrozenInstanceError(
+            f"cannot assign to field {name!r}: a {type(part).__name__} never changes. Make a copy of the experiment, "
+            f"as in {copy}."
+        )
+
+    return refuse
+
+
 def _with_hints(function: F, owner: str, noun: str) -> F:
     @functools.wraps(function)
     def call(*given: Any, **named: Any) -> Any:
@@ -154,6 +173,9 @@ def _with_hints(function: F, owner: str, noun: str) -> F:
             message = "" if began else _explain(function, len(given), named, owner, noun)
             if not message:
                 raise
+        except Exception as error:
+            short_tracebacks.shorten(error)
+            raise
         raise TypeError(message)
 
     return call  # type: ignore[return-value]  # it has the function's signature

@@ -75,6 +75,9 @@ metrics: history results metrics_centralized metrics_distributed losses_centrali
 model: global_model final_model state_dict parameters arrays
 replaced: replace copy update
 table: results summary
+best: best_params best_config best_trial best_result get_best_result best_hyperparameters
+sweep: tune search hpo grid
+compare: study benchmark
 Simulation: Experiment Simulator Trainer start_simulation run_simulation
 """)
 """For each word, raysim's names of what it may mean: fields, arguments, attributes, modules and commands."""

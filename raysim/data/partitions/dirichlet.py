@@ -40,9 +40,9 @@ class Dirichlet(Partition):
     def split(self, data: Dataset, seed: int) -> IndexVectors:
         """Return one index vector per client."""
         label = class_labels(data, "Dirichlet")
-        why = f"{self.min_examples} for each of {self.clients} clients; min_examples=0 permits empty ones"
-        require_examples(data, self.clients * self.min_examples, "Dirichlet", why)
+        why = f"{self.min_examples} for each of {self.clients} clients; lower min_examples or clients"
         require_examples(data, self.clients, "Dirichlet", "no more clients than examples")
+        require_examples(data, self.clients * self.min_examples, "Dirichlet", why)
         owner = np.empty(len(label), np.int64)
         order = by_label(label, seed, "dirichlet")
         classes, number = np.unique(label, return_counts=True)

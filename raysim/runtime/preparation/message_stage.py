@@ -6,6 +6,7 @@ import copy
 import warnings
 from collections.abc import Callable, Iterator
 
+from raysim.channel.at_server.in_id_order import names_mixing
 from raysim.channel.channel import Channel
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.devices import Devices
@@ -49,6 +50,7 @@ def build_channel(
         tuple(layout.names),
         client_groups(sim, dataset, shards, layout.P),
         own_rule=not type(sim.rule).__module__.startswith("raysim."),
+        by_id=names_mixing(sim.rule),
     )
     for caution in (*channel.cautions(), *_find_idle_rounds(sim, shards, is_resumed)):
         warnings.warn(caution, TrainingWarning, stacklevel=2)

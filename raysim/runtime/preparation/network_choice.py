@@ -94,7 +94,7 @@ def tell_of_plain_copies(sim: Simulation, network: NetworkFunction, is_resumed: 
     if reason and reason != ASKED and not is_resumed:
         how = "It is measured" if sim.local.is_own else "Clients train one after the other"
         warnings.warn(
-            f"{reason} {how} on plain copies of the model, in the form 'own'.",
+            f"{reason} {how} on plain copies of the model, with the backend 'own'.",
             PerformanceWarning,
             stacklevel=3,
         )

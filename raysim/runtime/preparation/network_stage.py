@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import functools
+import warnings
 from typing import NamedTuple
 
 import torch
 from torch import nn
 
 from raysim.core.interfaces import Dataset
+from raysim.core.warning_categories import TrainingWarning
 from raysim.engine.host import share_initial
 from raysim.engine.machine import memory
 from raysim.engine.machine.network_size import counted_first, size_of
@@ -17,7 +19,9 @@ from raysim.engine.round_plan import (
 )
 from raysim.network.copying import copy_network, require_plain_layers, use_torch_kernels
 from raysim.network.function import NetworkFunction
+from raysim.network.scores import Scores
 from raysim.network.shared_state import SharedState
+from raysim.network.view import find_head
 from raysim.runtime.preparation import least_memory
 from raysim.runtime.preparation.client_kinds import require_fixed_rows
 from raysim.runtime.preparation.device import device_of
@@ -49,6 +53,29 @@ def build_network(
     network = network_of(sim, module, dataset, resumed.network if resumed else None, state)
     share_initial(network, module)
     return Networks(given, module, network)
+
+
+def warn_of_second_softmax(sim: Simulation, network: NetworkFunction) -> None:
+    """Warn if a network returns probabilities, and the loss takes them for logits."""
+    if not network.loss.outputs_per_class or type(network.loss).__module__.partition(".")[0] != "raysim":
+        return
+    if sim.local.train or sim.loss or not _may_squash(network.module):
+        return
+    if find_head(network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS):
+        warnings.warn(
+            "The network ends in a softmax or a sigmoid, but the default loss takes logits and applies a softmax "
+            "itself, so training will be poor. Remove that last layer, or use nn.LogSoftmax.",
+            TrainingWarning,
+            stacklevel=2,
+        )
+
+
+def _may_squash(module: nn.Module) -> bool:
+    """Return whether a network names a softmax or sigmoid. Only then is it worth a call to see how it ends."""
+    kinds = {type(layer) for layer in module.modules() if not type(layer).__module__.startswith("raysim.")}
+    codes = (getattr(kind.forward, "__code__", None) for kind in kinds)
+    names = {name for code in codes if code for name in code.co_names}
+    return not names.isdisjoint(("softmax", "sigmoid", "Softmax", "Sigmoid"))
 
 
 def _fitting_model(sim: Simulation, dataset: Dataset, shards: Shards) -> nn.Module:

@@ -20,6 +20,8 @@ from raysim.engine.layout import Layout
 from raysim.engine.machine import global_generators
 from raysim.user_code.saved_variables import SavedVariables
 
+MOST_STEPS = 64
+MOST_NUMBERS = 1 << 23  # in all steps of a trial
 MIXES = (
     "The step of {} for one client depends on the other rows of x_CP, as with .norm() or .sum() without an axis. {} "
     "Reduce along the last axis, as in .norm(dim=-1, keepdim=True)."
@@ -52,26 +54,32 @@ def _mixes_clients(local: Local, layout: Layout) -> bool:
         streams.key("two clients"), 2, sum(map(torch.Size.numel, layout.parameters.values()))
     )
 
-    def first_row(factor: float) -> Tensor:
+    def first_row(factor: float, steps: int) -> Tensor:
+        x_CT = (x_2T - 0.5) * torch.tensor([[1.0], [factor]])
         try:
             with global_generators.seeded("two clients"), contextlib.redirect_stdout(io.StringIO()):
-                return _take_steps(optimizer, (x_2T - 0.5) * torch.tensor([[1.0], [factor]]))[0].nan_to_num()
+                return _take_steps(optimizer, x_CT, steps)[0].nan_to_num()
         finally:
             variables.restore()
 
-    try:
-        expected_T = first_row(1.0)
-        return not torch.allclose(expected_T, first_row(-100.0), 1e-5, 1e-6) and torch.equal(
-            expected_T, first_row(1.0)
-        )
-    except Exception:  # it may need what a rule gives it; otherwise the run reports the error
-        return False
+    def differs(factor: float, steps: int) -> bool:
+        try:
+            expected_T = first_row(1.0, steps)
+            is_close = torch.allclose(expected_T, first_row(factor, steps), 1e-5, 1e-6)
+            return not is_close and torch.equal(expected_T, first_row(1.0, steps))
+        except Exception:  # it may need what a rule gives it; otherwise the run reports the error
+            return False
+
+    wanted = MOST_STEPS if local.keep_state else local.steps or MOST_STEPS
+    steps = min(wanted, MOST_STEPS, MOST_NUMBERS // x_2T.numel())
+    # A far larger neighbour shows the weakest dependence, but overflows after a few steps.
+    return differs(-100.0, 3) or (steps > 3 and differs(-3.0, steps))
 
 
 @torch.no_grad()
-def _take_steps(optimizer: Optimizer, x_CT: Tensor) -> Tensor:
+def _take_steps(optimizer: Optimizer, x_CT: Tensor, steps: int) -> Tensor:
     state = initial_state(optimizer, x_CT)
-    for _ in range(3):
+    for _ in range(steps):
         call_step(optimizer, Bowl(torch.arange(len(x_CT))), x_CT, state, 0.1)
     return x_CT
 
