@@ -196,6 +196,13 @@ def test_every_page_is_in_the_index():
     assert not missing, ", ".join(missing)
 
 
+def test_every_example_study_is_listed():
+    listed = text(ROOT / "examples" / "README.md")
+    studies = [file.name for file in EXAMPLES if "\nstudy:" in text(file)]
+    assert studies
+    assert [file for file in studies if f"raysim compare examples/{file}" not in listed] == []
+
+
 def test_no_page_lies_elsewhere():
     stray = [name(page) for page in files(".md") if page not in PAGES]
     assert not stray, ", ".join(stray)
