@@ -35,7 +35,12 @@ from tuning.regimes import Regimes
 
 ROOT = Path(__file__).parents[1]
 FILES = sorted(
-    [*ROOT.glob("examples/*.yaml"), *ROOT.glob("raysim/study/*.yaml"), *ROOT.glob("cluster/*.yaml")]
+    [
+        *ROOT.glob("examples/[!p]*/*.yaml"),
+        *ROOT.glob("examples/*.yaml"),
+        *ROOT.glob("raysim/study/*.yaml"),
+        *ROOT.glob("cluster/*.yaml"),
+    ]
 )
 SECONDS = 20.0  # a hang; the valid study of all rules alone takes 5 to 7 s on a slow core
 CHEAP = 100_000  # numbers of a data set that is also loaded

@@ -118,6 +118,6 @@ def test_topologies_show_how_fast_they_mix():
 
 
 def test_parts_list_their_examples():
-    assert "raysim compare examples/gossip.yaml" in describe.examples(rs.rules.Gossip)
+    assert "raysim compare examples/decentralised/gossip.yaml" in describe.examples(rs.rules.Gossip)
     assert "raysim papers mass" in describe.examples(rs.optimizers.MaSS)
     assert "raysim papers mass" in "\n".join(map(str, describe.card(rs.optimizers.MaSS).renderables))

@@ -28,7 +28,9 @@ from tests.docs import DOCS, ROOT, blocks, commands, prose, whole_text, with_det
 MANUAL = sorted(DOCS.rglob("*.md"))
 SHORT = [path for name in ("examples", "cluster", "tuning") for path in (ROOT / name).glob("README.md")]
 PAGES = [ROOT / "README.md", *MANUAL, *SHORT]
-EXAMPLES = sorted((ROOT / "examples").glob("*.yaml"))
+EXAMPLES = sorted(
+    file for file in (ROOT / "examples").rglob("*.yaml") if "/papers" not in str(file.relative_to(ROOT))
+)
 
 
 def name(path):

@@ -19,8 +19,8 @@ GROUPS = {
     "Compare and tune": {
         "compare": "raysim compare examples/tuned_mnist.yaml",
         "verify": "raysim verify runs/tuned_mnist FedAvg",
-        "sweep": "raysim sweep examples/sweep.yaml",
-        "regimes": "raysim regimes examples/regimes_cohort.yaml",
+        "sweep": "raysim sweep examples/sweeps/sweep.yaml",
+        "regimes": "raysim regimes examples/regimes/regimes_cohort.yaml",
         "papers": "raysim papers mass",
     },
     "Use the results": {

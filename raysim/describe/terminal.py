@@ -106,9 +106,9 @@ def examples(cls: type[Plugin]) -> list[str]:
         )
         if is_named or re.search(rf"\.{cls.__name__}\b", code):
             commands.append(f"raysim papers {file.stem}")
-    for file in sorted(folder.glob("*.yaml")):
+    for file in sorted(folder.rglob("*.yaml")):
         text = file.read_text(encoding="utf-8")
-        command = re.search(rf"^# +(raysim \w+ examples/{file.name})", text, re.M)
+        command = re.search(rf"^# +(raysim \w+ examples/{file.relative_to(folder)})", text, re.M)
         if command and re.search(rf": {cls.__name__}\b", text):
             commands.append(command[1])
     return commands

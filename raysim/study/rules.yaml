@@ -9,7 +9,7 @@
 # GradAlign, GradientTracking, ExactDiffusion, MajorityVote, SharedStep, AsyncSGD and DeMo take one gradient at a time and
 # so make less progress. No client is hostile: `raysim compare --attacks` tests Robust under attack.
 # DiLoCo's workers run AdamW. Leader assumes workers with the same data and
-# follows the one whose data is easiest, which fails here: see examples/leader.yaml for its intended use.
+# follows the one whose data is easiest, which fails here: see examples/decentralised/leader.yaml for its intended use.
 #
 # Every client keeps a fifth of its examples as its own test set. On it, Ditto, PFedMe, APFL and LocalOnly are measured by
 # the clients' own models, as are rules of gossip, all others by the server's: see client_accuracy.

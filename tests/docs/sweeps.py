@@ -14,6 +14,6 @@ def check(namespace, folder):
         assert (folder / "runs/sweeps/lr" / name).exists()
 
     text = (folder / "steps.yaml").read_text()
-    assert yaml.safe_load(text) == yaml.safe_load((folder / "examples/sweep.yaml").read_text())
+    assert yaml.safe_load(text) == yaml.safe_load((folder / "examples/sweeps/sweep.yaml").read_text())
     assert len(SweepDefinition.from_yaml(text).points) == 21
     assert len(SweepDefinition.from_yaml(text, ["sweep.over.local.steps=[8]"]).points) == 7

@@ -1,4 +1,4 @@
-"""The methods of examples/personal_methods.py equal plain PyTorch loops, and have at most 30 lines each."""
+"""The methods of examples/custom_rules/personal_methods.py equal plain PyTorch loops, and have at most 30 lines each."""
 
 import copy
 import importlib.util
@@ -14,7 +14,7 @@ from torch.nn import functional as F
 import raysim as rs
 
 SPEC = importlib.util.spec_from_file_location(
-    "personal_methods", Path(__file__).parents[2] / "examples/personal_methods.py"
+    "personal_methods", Path(__file__).parents[2] / "examples/custom_rules/personal_methods.py"
 )
 methods = sys.modules[SPEC.name] = importlib.util.module_from_spec(SPEC)
 SPEC.loader.exec_module(methods)

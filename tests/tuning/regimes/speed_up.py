@@ -1,4 +1,4 @@
-"""The speed-up of examples/regimes_width.yaml on 64 workers: python -m tests.tuning.regimes.speed_up
+"""The speed-up of examples/regimes/regimes_width.yaml on 64 workers: python -m tests.tuning.regimes.speed_up
 
 The real scheduler and searches run on a virtual clock. A formula gives the losses, since they do not change the
 number of trials. A stack takes the CPU time that is measured here, on a generated text.
@@ -21,7 +21,7 @@ from tests.docs.samples import write_play
 from tuning.population import population
 from tuning.population.population import run_group
 
-EXAMPLE = Path(__file__).parents[3] / "examples" / "regimes_width.yaml"
+EXAMPLE = Path(__file__).parents[3] / "examples/regimes/regimes_width.yaml"
 WIDE = "regimes.at_once=6"
 MEASURED_ROUNDS = 3
 

@@ -13,7 +13,7 @@ from tuning.regimes.theory import theory
 
 pytestmark = pytest.mark.slow
 
-EXAMPLES = Path(__file__).parents[3] / "examples"
+EXAMPLES = Path(__file__).parents[3] / "examples" / "regimes"
 
 
 def four_inputs(**changes):

@@ -231,6 +231,6 @@ def test_a_restored_tuner_makes_the_same_trials(own_tuner, tmp_path):
 @pytest.mark.slow
 def test_the_example(own_tuner, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
-    runpy.run_path(str(Path(__file__).parents[3] / "examples/own_tuner.py"), run_name="__main__")
+    runpy.run_path(str(Path(__file__).parents[3] / "examples/sweeps/own_tuner.py"), run_name="__main__")
     [line] = [line for line in capsys.readouterr().out.splitlines() if line.startswith("Best of")]
     assert float(line.split()[-1]) < 0.03  # the median result of 30 random trials
