@@ -26,7 +26,11 @@ from raysim.user_code.import_paths import looked_for_in
 from tests.docs import DOCS, ROOT, blocks, commands, prose, whole_text, with_details
 
 MANUAL = sorted(DOCS.rglob("*.md"))
-SHORT = [path for name in ("examples", "cluster", "tuning") for path in (ROOT / name).glob("README.md")]
+SHORT = [
+    path
+    for name in ("examples", "examples/papers", "cluster", "tuning")
+    for path in (ROOT / name).glob("README.md")
+]
 PAGES = [ROOT / "README.md", *MANUAL, *SHORT]
 EXAMPLES = sorted(
     file for file in (ROOT / "examples").rglob("*.yaml") if "/papers" not in str(file.relative_to(ROOT))
@@ -200,9 +204,9 @@ def test_every_page_is_in_the_index():
 
 def test_every_example_study_is_listed():
     listed = text(ROOT / "examples" / "README.md")
-    studies = [file.name for file in EXAMPLES if "\nstudy:" in text(file)]
+    studies = [name(file) for file in EXAMPLES if "\nstudy:" in text(file)]
     assert studies
-    assert [file for file in studies if f"raysim compare examples/{file}" not in listed] == []
+    assert [file for file in studies if f"raysim compare {file}" not in listed] == []
 
 
 def test_no_page_lies_elsewhere():

@@ -67,7 +67,8 @@ def papers(
     """Test the claims of papers: print a table of verdicts and draw a figure for each.
 
     With the usual scale and seeds, results also replace those in the manual: a paper's own part of docs/papers.md if
-    it ran with --data, and docs/more_papers.md if all papers ran. Without that page, they go to the folder examples.
+    it ran with --data, and examples/papers/README.md if all papers ran. Without that page, they go to the folder
+    examples.
     """
     if TYPE_CHECKING:  # raysim.tuning cannot name it: studies import that, and papers import studies
         from tuning import papers as claims

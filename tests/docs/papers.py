@@ -1,8 +1,8 @@
-"""The page has the words of the papers' files as they are now, and the command can still write to it."""
+"""Both pages of results have the words of the papers' files as they are now, and the command can still write to them."""
 
 import re
 
-from tests.docs import DOCS, ROOT
+from tests.docs import DOCS, ROOT, more_papers
 from tuning.papers import paper_files, results_page
 
 
@@ -15,6 +15,20 @@ def require_words(paper, written):
 
 def check(namespace, folder):
     (folder / "docs").symlink_to(DOCS)
+    check_main_papers()
+    check_smaller_papers()
+
+
+def check_smaller_papers():
+    for source in paper_files.FOLDER, paper_files.PUBLISHED:
+        assert results_page.file_for(source) == results_page.MORE
+        for name, file in paper_files.find_papers(folder=ROOT / source).items():
+            if not (paper := paper_files.read(file)).studies:
+                assert f"| [{name}](#{name}) | {paper.summary}" in more_papers.text()
+                require_words(paper, more_papers.section(name))
+
+
+def check_main_papers():
     text = (DOCS / "papers.md").read_text(encoding="utf-8")
     for file in paper_files.find_papers(folder=ROOT / paper_files.FOLDER).values():
         paper, file = paper_files.read(file), file.relative_to(ROOT)

@@ -24,7 +24,7 @@ from raysim.files.staging import staged_file
 from .paper import Results
 from .paper_files import PUBLISHED
 
-MANUAL, MORE = Path("docs") / "papers.md", Path("docs") / "more_papers.md"
+MANUAL, MORE = Path("docs") / "papers.md", Path("examples") / "papers" / "README.md"
 SIGN = "<!-- written by `raysim papers`"
 """Beginning of every mark, by which the command knows a page that it may write to."""
 PARTS, END = ("overview", "sections"), "<!-- end -->"
@@ -74,9 +74,10 @@ def write(page: Path, folder: Path, results: Mapping[str, Results]) -> None:
         if page in (MANUAL, MORE):
             raise _lost_marks(page)
         text = _empty_page(folder)
-    figures = Path(os.path.relpath(folder, page.parent)).as_posix()
+    figures = Path(os.path.relpath(folder, page.parent))
     sections = [
-        f"### {name}\n\n{_section(name, each, f'{figures}/{name}.png')}" for name, each in results.items()
+        f"### {name}\n\n{_section(name, each, (figures / f'{name}.png').as_posix())}"
+        for name, each in results.items()
     ]
     for part, content in zip(PARTS, (_overview(folder, results), "\n\n".join(sections)), strict=True):
         text = _with_part(text, folder, part, content)

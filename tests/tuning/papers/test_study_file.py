@@ -166,7 +166,7 @@ def test_mistakes_name_their_cause(here):
 def test_only_a_run_on_real_data_replaces_the_papers_part(here, capsys):
     mark = "<!-- written by `raysim papers`: {} of examples/papers{} -->\nold\n<!-- end -->\n"
     Path("docs").mkdir()
-    page, more = Path("docs/papers.md"), Path("docs/more_papers.md")
+    page, more = Path("docs/papers.md"), FOLDER / "README.md"
     page.write_text(before := f"## Heading\n{mark.format('results', '/tuned.py')}by hand")
     more.write_text(mark.format("overview", "") + mark.format("sections", ""))
     for options in ((), ("--data", ".", "--short"), ("--data", ".", "--seeds", "1")):
