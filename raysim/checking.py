@@ -16,10 +16,10 @@ from raysim.simulation import Simulation
 
 @dataclass(frozen=True, repr=False)
 class CheckReport:
-    """The result of ``check``. It is true if no law is broken, unless none could be tried.
+    """The result of ``check``. It is true if no invariant is broken, unless none could be tried.
 
     Args:
-        findings: one for each law.
+        findings: one for each invariant.
         warnings: those of the experiment's rounds.
     """
 
@@ -28,12 +28,12 @@ class CheckReport:
 
     @property
     def broken(self) -> list[Finding]:
-        """The findings of the laws that are broken."""
+        """The findings of the invariants that are broken."""
         return [finding for finding in self.findings if finding.status == "broken"]
 
     @property
     def obstacle(self) -> str:
-        """Why no law could be tried, such as a run that diverges; "" if one was."""
+        """Why no invariant could be tried, such as a run that diverges; "" if one was."""
         is_tried = any(finding.status != "not tried" for finding in self.findings)
         return "" if is_tried else next((finding.evidence for finding in self.findings), "all are skipped")
 
@@ -45,32 +45,33 @@ class CheckReport:
 
 
 def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = True) -> CheckReport:
-    """Check that an experiment's custom parts keep the laws of the built-in ones.
+    """Check that an experiment's custom components keep the invariants of the built-in ones.
 
     A copy with six clients, a few examples each and four rounds runs in several ways that must agree. It runs on the
     CPU of this process, and what it does to your variables and random generators is undone.
 
     Args:
         simulation: the experiment.
-        skip: names of laws that the method breaks on purpose.
-        raises: if False, broken laws are only reported.
+        skip: names of invariants that the method breaks on purpose.
+        raises: if False, broken invariants are only reported.
 
     Returns:
         A report to print. Its lists ``findings`` and ``broken`` have ``law``, ``status``, ``part``, ``evidence`` and
         ``cure``, and ``warnings`` has those of the rounds.
 
     Raises:
-        ConfigError: a law is broken, or none could be tried. The message names the law, the part and the cure.
+        ConfigError: an invariant is broken, or none could be tried. The message names the invariant, the component and
+            the cure.
     """
     if not isinstance(simulation, Simulation):
         raise ConfigError(
-            f"raysim.check needs a Simulation that has your part in it, got {shown(simulation)}."
+            f"raysim.check needs a Simulation that has your component in it, got {shown(simulation)}."
         )
     laws = LAWS | {"vectorising": tuning.agreement.vectorises}
     skipped = {skip} if isinstance(skip, str) else set(skip)
     if unknown := skipped - laws.keys():
         raise ConfigError(
-            f"raysim.check has no law {shown(unknown.pop())} to skip. It has {', '.join(laws)}."
+            f"raysim.check has no invariant {shown(unknown.pop())} to skip. It has {', '.join(laws)}."
         )
     variables = variables_of([simulation])
     with leave_no_trace(variables):
@@ -79,8 +80,8 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
     report = CheckReport(findings, tuple(specimen.warnings))
     if raises and report.obstacle:
         raise ConfigError(
-            f"raysim.check could try no law: {report.obstacle}. If a run has values that are not finite, look for a "
-            "division by zero in its first round, or lower the learning rate."
+            f"raysim.check could try no invariant: {report.obstacle}. If a run has values that are not finite, look "
+            "for a division by zero in its first round, or lower the learning rate."
         )
     if raises and not report:
         raise ConfigError("\n".join(map(str, report.broken)))
@@ -95,12 +96,17 @@ def diagnose(simulation: Simulation) -> list[Diagnosis]:
         report = check(simulation, raises=False)
     except Exception as error:  # of the user's code
         return [
-            Diagnosis("problem", "custom parts", describe_error(error), "raysim run shows the traceback.")
+            Diagnosis(
+                "problem", "custom components", describe_error(error), "raysim run shows the traceback."
+            )
         ]
     held = ", ".join(finding.law for finding in report.findings if finding.status == "holds")
-    first = Diagnosis("ok", "custom parts", f"these laws hold: {held}")
+    first = Diagnosis("ok", "custom components", f"these invariants hold: {held}")
     return [
-        first if held else Diagnosis("warning", "custom parts", report.findings[-1].evidence),
-        *(Diagnosis("problem", f"law of {f.law}", f"{f.part}: {f.evidence}", f.cure) for f in report.broken),
-        *(Diagnosis("warning", "custom parts", text) for text in report.warnings),
+        first if held else Diagnosis("warning", "custom components", report.findings[-1].evidence),
+        *(
+            Diagnosis("problem", f"invariant of {f.law}", f"{f.part}: {f.evidence}", f.cure)
+            for f in report.broken
+        ),
+        *(Diagnosis("warning", "custom components", text) for text in report.warnings),
     ]

@@ -1,4 +1,4 @@
-"""Everything that a part of your own needs: base classes, what their methods receive, and types for their fields.
+"""Everything that a component of your own needs: base classes, what their methods receive, and types for their fields.
 
 >>> from raysim.parts import Clients, Rule, Server, local_update
 >>> class HalfWay(Rule):

@@ -78,7 +78,7 @@ class Result:
         kinds: the number of each client's network under ``Widths`` or ``ByClient``, a list; empty otherwise.
 
     Args:
-        simulation: the experiment; None if the run was read from a folder and has parts that exist in Python only.
+        simulation: the experiment; None if the run was read from a folder and has components that exist in Python only.
         status: "finished", "diverged" or "stopped".
         rows: metrics, one dictionary per evaluated round.
         x_P: final parameters, [P].
@@ -165,12 +165,12 @@ class Result:
         """The experiment.
 
         Raises:
-            ConfigError: parts of it exist in Python only, and the result was read from a folder.
+            ConfigError: components of it exist in Python only, and the result was read from a folder.
         """
         if self._simulation is None:
             raise ConfigError(
-                f"The experiment of the run in {self.folder} has parts that exist in Python only, or that are gone or "
-                f"have changed. {ADVICE}"
+                f"The experiment of the run in {self.folder} has components that exist in Python only, or that are "
+                f"gone or have changed. {ADVICE}"
             )
         return self._simulation
 
@@ -618,8 +618,8 @@ class Result:
 
         Args:
             folder: a path or a URL.
-            simulation: the experiment, if parts of it exist in Python only. If the model does, ``model()`` needs this
-                or the network.
+            simulation: the experiment, if components of it exist in Python only. If the model does, ``model()`` needs
+                this or the network.
             network: the network as it is built for training, with any weights: ``model()`` fills a copy of it. Only
                 parameters that were frozen in the run keep their values.
 

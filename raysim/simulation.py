@@ -289,7 +289,8 @@ class Simulation(Plugin):
         """Return the experiment as YAML with every field, for ``raysim run``.
 
         Raises:
-            ConfigError: a part exists only in Python, such as an array or a function defined in the running script.
+            ConfigError: a component exists only in Python, such as an array or a function defined in the running
+                script.
         """
         return spec.dump(self)
 
@@ -298,7 +299,7 @@ class Simulation(Plugin):
         """Return the experiment in a YAML text.
 
         Args:
-            text: YAML. A part is a mapping of its ``name`` and fields.
+            text: YAML. A component is a mapping of its ``name`` and fields.
             overrides: changes as ``dotted.path=value``.
             name: name of the experiment, if the text has none.
 
@@ -313,8 +314,8 @@ class Simulation(Plugin):
 
         Args:
             changes: values by dotted path, such as ``{"local.optimizer.lr": 0.1}``, as a sweep or Ray Tune gives them.
-                A mapping as a value changes fields of the part in its place, unless it has the ``name`` of another.
-                In a list, ``...`` stands for the entries so far, as in ``uplink=[attack, ...]``.
+                A mapping as a value changes fields of the component in its place, unless it has the ``name`` of
+                another. In a list, ``...`` stands for the entries so far, as in ``uplink=[attack, ...]``.
             fields: more of them, such as ``rounds=20``.
 
         Raises:

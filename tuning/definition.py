@@ -71,7 +71,11 @@ def base_experiment(tree: dict[str, Any], over: dict[str, Any], is_adaptive: boo
         try:
             return _build_experiment(tree)
         except ConfigError as error:
-            filled = "" if str(error) == str(first) else "With the first value of every field in sweep.over: "
+            filled = (
+                ""
+                if str(error) == str(first)
+                else "With the first value of every hyper-parameter in sweep.over: "
+            )
             raise ConfigError(f"{filled}{error}") from None
 
 

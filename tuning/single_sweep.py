@@ -99,7 +99,7 @@ class Sweep:
             return refuse_member(self, name)
 
     def __repr__(self) -> str:
-        fields = ", ".join(self.outline.spaces) or "no field"
+        fields = ", ".join(self.outline.spaces) or "no hyper-parameter"
         return f"<Sweep {self.outline.name!r} over {fields}; {len(self.runs)} of {self.total} runs>"
 
     def _repr_html_(self) -> str | None:
@@ -143,7 +143,7 @@ class Sweep:
     def read(cls, folder: str | Path, overrides: list[str] | None = None) -> Sweep:
         """Read a sweep with its runs so far. That needs no data.
 
-        If parts of its experiment exist only in Python, or their code is gone, it has its tables and figures only.
+        If components of its experiment exist only in Python, or their code is gone, it has its tables and figures only.
 
         Args:
             folder: folder of the sweep.
@@ -272,7 +272,7 @@ class Sweep:
             self._write(there)
 
     def keep_earlier_fields(self) -> None:
-        """Leave out the fields that were not tuned yet when an earlier release began the sweep in its folder."""
+        """Leave out the hyper-parameters that were not tuned yet when an earlier release began this sweep."""
         if self.folder is not None:
             self.definition = with_earlier_fields(self.search.definition, self.folder)
 
@@ -399,11 +399,11 @@ class Sweep:
         return why and f"Incomplete: no result for {number} of {total} runs ({why}), which may be better."
 
     def figure(self, parallel: bool = False) -> Figure:
-        """Draw the metric over the varied fields, or with ``parallel`` each configuration as a line across them."""
+        """Draw the metric over the hyper-parameters, or with ``parallel`` each configuration as a line across them."""
         from .results import figures
 
         if not self.outline.spaces:
-            raise ConfigError("This variant varies no field, so it has no figure of its own.")
+            raise ConfigError("This variant varies no hyper-parameter, so it has no figure of its own.")
         if self._search is None:
             self.outline.require_known(self.runs)
         draw = figures.parallel_coordinates if parallel else figures.figure

@@ -1,4 +1,4 @@
-"""Search spaces: the values that fields of an experiment take in a sweep.
+"""Search spaces: the values that hyper-parameters of an experiment take in a sweep.
 
     local.optimizer.lr: {log_uniform: [1e-3, 1]}      # drawn, uniform in the logarithm
     local.optimizer.momentum: {uniform: [0, 0.99]}    # drawn

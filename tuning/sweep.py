@@ -1,4 +1,4 @@
-"""Sweeps: run an experiment over values of its fields, with several seeds each, and write the best one.
+"""Sweeps: run an experiment over values of its hyper-parameters, with several seeds each, and write the best one.
 
 >>> import raysim as rs
 >>> from raysim.tuning import sweep
@@ -45,7 +45,7 @@ def sweep(
     tell: Callable[[str], Any] | None = None,
     **options: Any,
 ) -> Any:
-    """Run an experiment over values of its fields.
+    """Run an experiment over values of its hyper-parameters.
 
     Args:
         experiment: an experiment, or a YAML file with a block ``sweep``.

@@ -53,11 +53,12 @@ SEARCHES = ("random", "quasi", "adaptive", "optuna")
 
 @dataclass(frozen=True)
 class SweepConfig(Plugin):
-    """The block ``sweep`` of a file, which names the fields to vary and how to rank the runs.
+    """The block ``sweep`` of a file, which names the hyper-parameters to vary and how to rank the runs.
 
     Args:
         over: search spaces by dotted field path; "auto" is a range around the experiment's value, as is each path of a
-            list. If it is left out, an adaptive search takes the fields that the experiment's parts declare.
+            list. If it is left out, an adaptive search takes the hyper-parameters that the experiment's components
+            declare.
         metric: column of the metrics to rank by. If ``evaluation.validation`` holds examples out, metrics such as loss
             and accuracy are measured on them (``val_loss``), and the test set is kept for the end. Where clients use
             models of their own, they are measured on those (``client_loss``). If the sweep varies the loss, a metric
@@ -69,7 +70,7 @@ class SweepConfig(Plugin):
         seeds: runs of each configuration, with seeds that count up from the experiment's.
         samples: draws for each combination of the grids, or configurations that a search tries; 16 if not given. It
             may also be written ``trials``. With "auto", an adaptive search goes on until little is left to gain, up to
-            24 trials for one field and 18 more for each further one; a study does so if it is not given.
+            24 trials for one hyper-parameter and 18 more for each further one; a study does so if it is not given.
         seed: seed of the draws.
         scheduler: ends poor trials early or changes their values: "none", "asha", "median" or "pbt", or a mapping with
             such a ``name`` and the scheduler's fields.
@@ -84,7 +85,7 @@ class SweepConfig(Plugin):
         gpus: GPUs, or a fraction of one, for each Ray Tune trial that computes in its own process; 0 for CPUs. If not
             given, a sweep with enough work takes all GPUs, and fractions of them where several trials fit.
         variants: for each label, changes to the experiment as in a study, and under ``over`` spaces of its own; null
-            takes a field out. Each variant is swept, and has its own table and winner.
+            takes a hyper-parameter out. Each variant is swept, and has its own table and winner.
         columns: more columns of the metrics for the table, such as bits_up.
         recheck: further seeds for the three best configurations of an adaptive search. If it is not given, they
             get 2, and with ``trials: auto`` a noisy search goes on with more trials and seeds.
@@ -195,8 +196,8 @@ def require_varied(block: SweepConfig) -> None:
     """Refuse a sweep that varies nothing."""
     if not (block.over or block.variants or block.search == "adaptive"):
         raise ConfigError(
-            "sweep: over is empty. Name a field: over: {local.optimizer.lr: {log_uniform: [1e-3, 1]}}. Or write "
-            "search: adaptive, which tunes the learning rate and what the rule declares."
+            "sweep: over is empty. Name a hyper-parameter: over: {local.optimizer.lr: {log_uniform: [1e-3, 1]}}. Or "
+            "write search: adaptive, which tunes the learning rate and what the rule declares."
         )
 
 

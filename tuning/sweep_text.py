@@ -58,7 +58,7 @@ def to_yaml(definition: SweepDefinition) -> str:
     """Return the sweep as a file with every field.
 
     Raises:
-        ConfigError: a part exists only in Python.
+        ConfigError: a component exists only in Python.
     """
     block = _block_fields(definition)
     block["over"] = {path: as_plain_tree(space.as_mapping()) for path, space in definition.spaces.items()}

@@ -224,7 +224,7 @@ def markdown(rows: list[Row]) -> str:
     hand = {row["part"]: row["updates_per_s"] for row in rows if row["system"] == "loop by hand" and "form" not in row
             and "updates_per_s" in row}  # fmt: skip
     rates = [
-        "| part | system | client updates/s | loops by hand | form, block |",
+        "| part | system | client updates/s | loops by hand | backend, block |",
         "| --- | --- | ---: | ---: | --- |",
     ]
     rounds = ["| a round of | ms | GPU busy, ms | launches | waits, ms | copies, ms | longest, ms |"]

@@ -195,7 +195,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         parser.error("each of --ways is hand, or a number of actors")
     if not HAS_COUNTERS:
         parser.error("the memory of several processes can be measured only on Linux")
-    print("| model | run | form | peak GB | of it Ray's own | predicted GB | seconds a round |")  # noqa: T201
+    print("| model | run | backend | peak GB | of it Ray's own | predicted GB | seconds a round |")  # noqa: T201
     print("| --- | --- | --- | ---: | ---: | ---: | ---: |")  # noqa: T201
     options = (args.rule, args.rounds, args.form, args.no_folder)
     for name, way in itertools.product(args.models or list(CASES)[:2], args.ways):

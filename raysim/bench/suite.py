@@ -106,7 +106,8 @@ def _row(workload: str, system: str, facts: dict[str, Any], tell: Tell) -> dict[
 def markdown(rows: list[dict[str, Any]]) -> str:
     """Return the measurements as a Markdown table, with their share of the sgemm limit."""
     lines = [
-        "| workload | system | client updates/s | of sgemm limit | µs per client | round, ms | peak MB | form, block |"
+        "| workload | system | client updates/s | of sgemm limit | µs per client | round, ms | peak MB "
+        "| backend, block |"
     ]
     lines += ["| --- | --- | ---: | ---: | ---: | ---: | ---: | --- |"]
     for row in rows:
@@ -123,7 +124,7 @@ def markdown(rows: list[dict[str, Any]]) -> str:
 def table_of_networks(rows: list[dict[str, Any]]) -> str:
     """Return the measurements of networks as a Markdown table, with the geometric mean of the ratios."""
     lines = [
-        "| network | loop by hand | raysim | ratio | form | of sgemm limit |",
+        "| network | loop by hand | raysim | ratio | backend | of sgemm limit |",
         "| --- | ---: | ---: | ---: | --- | ---: |",
     ]
     share = lambda row: f"{100 * row['of_sgemm']:.0f} %" if "of_sgemm" in row else ""
@@ -138,7 +139,7 @@ def table_of_networks(rows: list[dict[str, Any]]) -> str:
 
 def table_of_drawn(rows: list[dict[str, Any]]) -> str:
     """Return the measurements of drawn networks as a Markdown table, with the lowest and the median ratio."""
-    lines = ["| seed | ratio | form | network |", "| --- | ---: | --- | --- |"]
+    lines = ["| seed | ratio | backend | network |", "| --- | ---: | --- | --- |"]
     lines += [
         f"| {row['seed']} | {row['ratio']:.2f} | {row['form']} | {row['description']} |" for row in rows
     ]

@@ -408,7 +408,7 @@ def _run_or_explain(cohort: Cohort, exchange: Exchange) -> BlockResult:
 
 def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
     """Identify the client that failed by running each alone; name all of them if only the stack fails."""
-    who = f"clients {cohort.ids_C[0]}..{cohort.ids_C[-1]} (as one stack; none of them alone)"
+    who = f"clients {cohort.ids_C[0]}..{cohort.ids_C[-1]} (when vectorised together; none of them alone)"
     for c, i in enumerate(cohort.ids_C):
         alone = Cohort(cohort.host, cohort.plan, cohort.begin + c, cohort.begin + c + 1, measure=True)
         try:

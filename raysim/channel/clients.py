@@ -86,7 +86,7 @@ class Clients(Ledger):
     """This round's cohort, as a rule's ``round`` receives it.
 
     Args:
-        fleet: the hosts.
+        fleet: the workers.
         plan: cohort, blocks and weights (number of examples).
         P: number of parameters, to refuse in advance rows that would not fit in memory.
         total: number of clients in the experiment; None if all are in the cohort.
@@ -94,7 +94,7 @@ class Clients(Ledger):
         state: the server's state, from which the channel and its transforms continue.
         clock: simulated time; None if the experiment simulates none.
         statistics: the running statistics of the global model, if they are averaged apart from the rule's rows.
-        recording: hosts keep what each client sends, for ``Simulation.record``.
+        recording: workers keep what each client sends, for ``Simulation.record``.
         late: clients that began but are not counted, and nanoseconds until each was done or lost.
 
     Attributes:
@@ -259,7 +259,7 @@ class Clients(Ledger):
         return answer.reports[STEPS], answer.reports[EXAMPLES]
 
     def asked(self, exchange: Exchange, compressor: Compressor | None, sends: bool) -> Exchange:
-        """Return the request that hosts run: with the values as clients receive them, and the transforms of rows."""
+        """Return the request that workers run: with the values as clients receive them, and the transforms of rows."""
         counted = not exchange.measure
         sends = sends and counted
         statistics = self.statistics if counted and exchange.group_N is None else None

@@ -17,7 +17,7 @@ def describe(
     context: typer.Context,
     name: Annotated[
         str | None,
-        typer.Argument(help="A part such as FedProx, Simulation or Local; or a column such as bits_up."),
+        typer.Argument(help="A component such as FedProx, Simulation or Local; or a column such as bits_up."),
     ] = None,
     yaml: Annotated[bool, typer.Option("--yaml", help="Print YAML to paste into an experiment.")] = False,
     write: Annotated[
@@ -28,7 +28,7 @@ def describe(
         bool, typer.Option("--schema", help="Print a JSON Schema of experiment files, for editors.")
     ] = False,
 ) -> None:
-    """List all parts, describe one with its fields, or explain a column of the metrics."""
+    """List all components, describe one with its fields, or explain a column of the metrics."""
     from rich.console import Console
 
     from raysim import describe as known
@@ -65,7 +65,8 @@ def doctor(
     experiment: Annotated[
         Path | None,
         typer.Option(
-            help="Also check this experiment and its custom parts, name its backend, and see if it fits on the cluster."
+            help="Also check this experiment and its custom components, name its backend, and see if it fits on the "
+            "cluster."
         ),
     ] = None,
     storage: Annotated[
@@ -87,7 +88,7 @@ def doctor(
             f"--storage {storage!r} is a relative path, which differs between nodes. Give an absolute path."
         )
     findings = surgery.examine(address, simulation, storage)
-    if simulation is not None and any(finding.name == "form" for finding in findings):  # it can run here
+    if simulation is not None and any(finding.name == "backend" for finding in findings):  # it can run here
         from raysim.checking import diagnose
 
         findings += diagnose(simulation)
@@ -129,7 +130,7 @@ def bench(
     blocks: Annotated[bool, typer.Option("--blocks", help="Compare block sizes, in one process.")] = False,
     json_file: Annotated[Path | None, typer.Option("--json", help="File for the measurements.")] = None,
     form: Annotated[
-        str, typer.Option(help="The backend that trains drawn networks, as execution.form.")
+        str, typer.Option(help="The backend that trains drawn networks, as execution.backend.")
     ] = "auto",
     unusual: Annotated[
         bool,

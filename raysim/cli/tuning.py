@@ -50,7 +50,7 @@ def sweep(
     ] = False,
     details: Details = False,
 ) -> None:
-    """Try many values of an experiment's fields, and save the best."""
+    """Try many values of an experiment's hyper-parameters, and save the best."""
     preload("raysim.tuning")
     if continue_ and fresh:
         raise config_error("--continue keeps a sweep and --fresh removes it: leave one of them out.")
@@ -87,7 +87,7 @@ def regimes(
     """Find where larger batches or cohorts stop helping, and predict.
 
     At each value of a field, such as the batch size, it tunes the learning rates and counts the cost of reaching a
-    target. It fits laws to the best settings, tests them, and writes experiments for larger values.
+    target. It fits scaling laws to the best settings, tests them, and writes experiments for larger values.
     """
     from rich.console import Console
 

@@ -171,7 +171,7 @@ class Devices(Plugin):
         return any(isinstance(part, (Distribution, Availability)) and part.names() for part in parts)
 
     def fit(self, clients: int, before: int = 0, names_N: np.ndarray | None = None) -> None:
-        """Raise ConfigError if a part does not have a number for each client.
+        """Raise ConfigError if a component does not have a number for each client.
 
         Args:
             clients: number of clients that train.

@@ -69,7 +69,7 @@ class Loss(Plugin):
         raise NotImplementedError
 
     def with_gradient(self, out_COB: Tensor, y_CB: Tensor) -> tuple[Tensor, Tensor]:
-        """Return the loss [C, B] and d loss / d out [C, outputs, B] in closed form, for a stack of C clients.
+        """Return the loss [C, B] and d loss / d out [C, outputs, B] in closed form, for C clients at once.
 
         The outputs are the middle axis, since reductions over a short last axis are several times slower on a CPU.
         The gradient must be a new tensor; the caller writes to it. Without this method networks train by autograd.
@@ -132,7 +132,7 @@ class Dataset:
         outputs: number of classes, tokens or target columns.
         groups: natural owner of each training example (speaker, writer, client), [n] int64, or None.
         owners: names of these owners, by number; () if they have none.
-        augment: cheap random function (x [C, B, ...], key_C [C] int64) -> x for a stack of clients, or None.
+        augment: cheap random function (x [C, B, ...], key_C [C] int64) -> x for many clients at once, or None.
         optimum: known minimiser of the training loss, as parameters of the matching model, or None.
         inputs: the network's inputs, if it has several. They are packed side by side in the rows of x, [n, width].
         categories: number of categories in each column of the input "categories".
@@ -253,7 +253,7 @@ class Model(Plugin):
 
 
 class RuleTraits(Plugin):
-    """What a rule declares about itself. Other parts read it to check that they can run with the rule.
+    """What a rule declares about itself. Other components read it to check that they can run with the rule.
 
     Rules derive from ``Rule``, which adds the methods that exchange with clients.
     """

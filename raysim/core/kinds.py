@@ -117,7 +117,7 @@ def _other_conflicts(experiment: Any) -> Iterator[str]:
     if experiment.devices and experiment.devices.collectives:
         yield "Devices.collectives adds rows of one length"
     if experiment.execution.form == "fastest":
-        yield "Execution.form 'fastest' times one network"
+        yield "Execution.backend 'fastest' times one network"
     for transform in experiment.uplink:
         if transform.covers:
             yield f"{type(transform).__name__} assumes that every weight is a mean over the whole cohort"

@@ -199,7 +199,7 @@ class Optimizer(Plugin):
     def accumulates(self, x_CP: Tensor, state: Rows, lr: Coefficient) -> Accumulation | None:
         """Return the accumulation that a step begins with, or None if it begins otherwise.
 
-        A network whose backward pass can accumulate directly (form ``inplace``) then calls ``settle`` instead of
+        A network whose backward pass can accumulate directly (backend ``inplace``) then calls ``settle`` instead of
         ``update``.
         """
         return None

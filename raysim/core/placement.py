@@ -53,7 +53,7 @@ class Placement(Plugin):
         cpus_per_actor: CPUs that Ray reserves for each actor.
         gpus_per_actor: GPUs that Ray reserves for each actor, from 0 to 1. Several actors can share a GPU.
         threads: threads per actor or process. More than 1 may change the last bits of torch's sums. None uses one for
-            torch, and all CPUs for the execution form ``fused`` and the server's step, whose results do not depend on
+            torch, and all CPUs for the backend ``fused`` and the server's step, whose results do not depend on
             it.
         device: "auto" (see above; actors take the GPU if they have one), "cpu", or "cuda" for this process.
         address: Ray cluster to connect to ("auto" or host:port). None uses the running Ray or starts one here, which

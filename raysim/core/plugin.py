@@ -60,9 +60,9 @@ class _NoFields:
 
 
 class Plugin:
-    """Base class of all parts. Subclasses are ``@dataclass(frozen=True)``, and check their values when they are built.
+    """Base class of all components. Subclasses are ``@dataclass(frozen=True)``, and check their values when built.
 
-    A part without fields does not need the decorator.
+    A component without fields does not need the decorator.
     """
 
     __dataclass_fields__ = _NoFields()
@@ -71,12 +71,13 @@ class Plugin:
     """Fields of small instances, as in YAML, for the tests of its kind. The first one is the typical use."""
 
     tuned_fields: ClassVar[dict[str, Any]] = {}
-    """The fields that a tuned study tunes, each with its scale: "log", "linear", or "complement" for the logarithm of
-    1 - x; or with a space as in a sweep. An optimiser's ``lr`` needs no entry."""
+    """The hyper-parameters that a tuned study tunes, each with its scale: "log", "linear", or "complement" for the
+    logarithm of 1 - x; or with a space as in a sweep. An optimiser's ``lr`` needs no entry."""
 
     neutral_values: ClassVar[dict[str, Any]] = {}
-    """The values of tuned fields with which the part is a simpler method, such as ``{"lr": 1.0}`` for a server's step.
-    Tuning tries them. A field without an entry has 0 if it allows that, unless it is a learning rate; None has none."""
+    """The values of tuned hyper-parameters with which the component is a simpler method, such as ``{"lr": 1.0}`` for a
+    server's step. Tuning tries them. One without an entry has 0 if it allows that, unless it is a learning rate;
+    None has none."""
 
     other_names: ClassVar[dict[str, str]] = {}
     """Further names of fields, each with the field that it stands for."""
@@ -279,7 +280,7 @@ def _part_cure(field: str, value: Any) -> str:
         return " For a graph, its edges or their file, write rs.topologies.Graph(...)."
     example = "" if field == "lr" else name_hints.example_of(field, python=True).strip()
     if type(value) is str or hasattr(value, "__dict__"):
-        own = "Use one of raysim's parts, which `raysim describe` lists, or an object of your own class."
+        own = "Use one of raysim's components, which `raysim describe` lists, or an object of your own class."
         return f" {own} {example}".rstrip()
     return example and f" {example}"
 

@@ -255,7 +255,7 @@ def _has_owner_prefix(name: str) -> bool:
 
 
 class Deferred:
-    """A model that is known to be finite, and is fetched from the clients' hosts when it is first read.
+    """A model that is known to be finite, and is fetched from the clients' workers when it is first read.
 
     Args:
         fetch: returns it, float32 [P].
@@ -311,7 +311,7 @@ class Server:
             return object.__getattribute__(self, name)
 
     def fetch_model(self) -> None:
-        """Bring a deferred model here, so that the server no longer depends on the hosts."""
+        """Bring a deferred model here, so that the server no longer depends on the workers."""
         if deferred := vars(self).get("_deferred"):
             vars(self)["x_P"] = deferred.read()
             del vars(self)["_deferred"]

@@ -53,7 +53,7 @@ class GpuMemoryWarning(PerformanceWarning, ResourceWarning):
 
 
 class LoopWarning(PerformanceWarning):
-    """A network cannot train as a stack, so its clients train in a loop."""
+    """A network cannot be vectorised over clients, so its clients train in a loop."""
 
 
 class NoGuaranteeWarning(PrivacyWarning):

@@ -101,7 +101,7 @@ def find(name: str) -> type[Plugin]:
     close = difflib.get_close_matches(name.lower(), list(lower), n=2, cutoff=0.6)
     near = " or ".join(repr(lower[n]) for n in close)
     hint = name_hints.for_method(name) or (f"Did you mean {near}? " if near else "")
-    raise ConfigError(f"There is no part {name!r}. {hint}`raysim describe` lists them all.")
+    raise ConfigError(f"There is no component {name!r}. {hint}`raysim describe` lists them all.")
 
 
 def namesakes(cls: type[Plugin]) -> list[type[Plugin]]:
@@ -117,7 +117,7 @@ def _import_own_part(path: str) -> type[Plugin]:
     if isinstance(thing, type) and issubclass(thing, nn.Module):
         return part_class_for(thing, OwnNetwork)
     raise ConfigError(
-        f"{path} is neither a part of an experiment nor a network, so it has no fields to describe."
+        f"{path} is neither a component of an experiment nor a network, so it has no fields to describe."
     )
 
 

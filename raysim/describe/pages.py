@@ -50,7 +50,7 @@ TITLES = {
     ),
     "studies.md": ("Studies, sweeps and regimes", "`Study`, `raysim.tuning`, and their blocks in YAML"),
     "commands.md": ("Commands", "every command with its options"),
-    "parts.md": ("raysim.parts", "base classes and tools for parts of your own"),
+    "parts.md": ("raysim.parts", "base classes and tools for components of your own"),
 }
 """The title of each page, and what it has."""
 
@@ -179,7 +179,7 @@ def _page(name: str, title: str, body: list[str]) -> str:
 def _index() -> Iterator[str]:
     yield markdown.paragraph(
         "Everything that raysim offers, for looking up. To learn it, begin with [the manual](../README.md). In a "
-        "terminal, `raysim describe FedProx` shows one part, and `raysim describe bits_up` one column."
+        "terminal, `raysim describe FedProx` shows one component, and `raysim describe bits_up` one column."
     )
     yield markdown.items(f"[{title}]({name}): {about}." for name, (title, about) in TITLES.items())
     yield markdown.items(
@@ -187,9 +187,9 @@ def _index() -> Iterator[str]:
     )
     yield "## Reading an entry"
     yield markdown.paragraph(
-        "A part has a name and fields, which are the same in Python and in YAML: `rs.rules.FedProx(mu=0.1)`, after "
-        "`import raysim as rs`, is `{name: FedProx, mu: 0.1}`. A part without required fields may be its name alone. "
-        "Each field is listed with its type and its default, written as in YAML: `null` is Python's `None`."
+        "A component has a name and fields, which are the same in Python and in YAML: `rs.rules.FedProx(mu=0.1)`, "
+        "after `import raysim as rs`, is `{name: FedProx, mu: 0.1}`. A component without required fields may be its "
+        "name alone. Each field is listed with its type and its default, written as in YAML: `null` is Python's `None`."
     )
     yield markdown.paragraph(
         "In formulas, x ← y assigns, and ||x|| is the L2 norm. A row is one client's vector, such as its "
@@ -368,7 +368,7 @@ def _own_parts() -> Iterator[str]:
     yield markdown.paragraph(f"[Custom components](../parts.md) has examples. The module also has {shared}.")
     for heading, names in (
         ("Base classes", bases),
-        ("What parts work with", [n for n in defined if n not in bases]),
+        ("What components work with", [n for n in defined if n not in bases]),
     ):
         yield from (f"## {heading}", markdown.paragraph(", ".join(map(markdown.link, names)) + "."))
         for name in names:
@@ -383,7 +383,7 @@ def _own_parts() -> Iterator[str]:
 def _columns() -> Iterator[str]:
     yield markdown.paragraph(
         "`result.metrics` has a row for round 0 and for each evaluated round. A column is NaN in rows in which it was "
-        "not measured, such as `train_loss` in round 0. Parts of your own add columns under their own names. Each "
+        "not measured, such as `train_loss` in round 0. Components of your own add columns under their own names. Each "
         "column below has its unit, and the condition under which it appears, if there is one."
     )
     yield markdown.paragraph(

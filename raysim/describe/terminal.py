@@ -32,7 +32,7 @@ def description_of(name: str) -> Any:
             raise
         return columns
     if alias and find(name).__name__.lower() == name.lower():  # a part of another kind has this name too
-        alias = f"As a rule, {alias} Elsewhere it is this part:"
+        alias = f"As a rule, {alias} Elsewhere it is this component:"
     return Group(
         *([Text(f"{alias}\n")] if alias else []), *parts, *(() if columns is None else ("", columns))
     )

@@ -254,7 +254,7 @@ def memory(
             "problem", "memory per actor", text, "Use a smaller network or fewer actors per GPU."
         )
     advice = (
-        "The run will be slower: it trains fewer clients at once, or sends batches from the host's memory. Each actor "
+        "The run will be slower: it trains fewer clients at once, or sends batches from main memory. Each actor "
         "on a GPU has its own copy of the data, so fewer actors per GPU have more room."
     )
     return Diagnosis("warning", "memory per actor", text, advice)

@@ -39,7 +39,7 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
     texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
     what, execution, advice = f"clients train with the backend {ready.form!r}", simulation.execution, ""
     if ready.form == "fastest":
-        what = f"the run will time the forms {', '.join(ready.forms)}"
+        what = f"the run will time the backends {', '.join(ready.forms)}"
     elif ready.form == "own":
         what += ": one after the other, by your own code"
     elif ready.form == "private":
@@ -50,16 +50,19 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
         if reason := against_fused(ready.network, local, usual_batch(ready.shards, local)):
             what += f", not 'fused': {reason}"
         elif execution.form != "auto":
-            advice = "The form 'fused' can train this network too; execution.form=auto takes the faster one."
+            advice = (
+                "The backend 'fused' can train this network too; execution.backend=auto takes the faster one."
+            )
         elif not failed:
             what += ", not 'fused': a round is too short for loading compiled loops to pay"
-    found = _of_kinds(ready.kinds) if ready.kinds else Diagnosis("ok", "form", what, advice)
+    found = _of_kinds(ready.kinds) if ready.kinds else Diagnosis("ok", "backend", what, advice)
     return [found, *(Diagnosis("warning", "experiment", text) for text in texts)]
 
 
 def _of_kinds(kinds: Kinds) -> Diagnosis:
     each = [
-        f"{count_text(int(number), 'client')} with {kind.name} ({len(kind.columns_K):,} numbers, form {checked.form!r})"
+        f"{count_text(int(number), 'client')} with {kind.name} ({len(kind.columns_K):,} numbers, "
+        f"backend {checked.form!r})"
         for kind, checked, number in zip(kinds, kinds.checked, kinds.clients_G, strict=True)
     ]
-    return Diagnosis("ok", "form", "; ".join(each))
+    return Diagnosis("ok", "backend", "; ".join(each))

@@ -103,12 +103,12 @@ def torchvision() -> Diagnosis:
 
 
 def compiler() -> Diagnosis:
-    """Look for a C++ compiler, which execution.form: compiled needs on a CPU."""
+    """Look for a C++ compiler, which execution.backend: compiled needs on a CPU."""
     from raysim.engine.forms.compiled import has_compiler
 
     if has_compiler():
-        return Diagnosis("ok", "c++ compiler", "found; execution.form: compiled works on the CPU")
-    advice = "Install g++ or clang to use execution.form: compiled on a CPU. All other forms work without it."
+        return Diagnosis("ok", "c++ compiler", "found; execution.backend: compiled works on the CPU")
+    advice = "Install g++ or clang to use execution.backend: compiled on a CPU. All other backends work without it."
     return Diagnosis("warning", "c++ compiler", "not found", advice)
 
 

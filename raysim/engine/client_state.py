@@ -18,7 +18,7 @@ class ClientState:
     """Rows that a block's clients keep from round to round. They may be written in place.
 
     Args:
-        store: holds the rows of all clients of the host.
+        store: holds the rows of all clients of the worker.
         ids_C: the clients.
         borrow: return copies and discard changes to them, for measurements.
     """

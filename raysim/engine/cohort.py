@@ -90,7 +90,7 @@ class Cohort:
 
     Args:
         host: their data, network and memory.
-        plan: the host's part of the round.
+        plan: the worker's part of the round.
         begin: first of the block's clients in the plan.
         end: one past the last.
         measure: only measure, without changing the rows that clients keep.

@@ -78,7 +78,7 @@ class Execution(Plugin):
     deterministic: bool = True
 
     def check(self) -> None:
-        """Refuse autocast for forms that do not use torch's layers."""
+        """Refuse autocast for backends that do not use torch's layers."""
         if self.precision == "bfloat16" and self.form in FORMS and not FORMS[self.form].autocasts:
             raise ConfigError(
                 f"Execution.precision {self.precision!r} is torch's autocast, but the backend {self.form!r} computes "
@@ -151,8 +151,8 @@ def _fit_own(execution: Execution, local: Local) -> None:
     code = "the function in Local.train" if local.train else "a torch optimiser"
     if execution.form not in ("auto", "fastest", "loop", "own"):
         raise ConfigError(
-            f"Execution.form is {execution.form!r}, but {code} trains one client after the other. Use 'auto', or one "
-            "of raysim's optimisers."
+            f"Execution.backend is {execution.form!r}, but {code} trains one client after the other. Use 'auto', or "
+            "one of raysim's optimisers."
         )
     if local.train and execution.precision == "bfloat16":
         raise ConfigError(
@@ -164,7 +164,7 @@ def _fit_private(execution: Execution, network: NetworkFunction) -> None:
     """Refuse forms and networks that have no gradients of single examples."""
     if execution.form not in ("auto", "fastest", "loop"):
         raise ConfigError(
-            f"Execution.form is {execution.form!r}, which cannot clip the gradients of single examples as "
+            f"Execution.backend is {execution.form!r}, which cannot clip the gradients of single examples as "
             "Local.privacy needs. Use 'auto'."
         )
     require_separate_examples(network)

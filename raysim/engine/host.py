@@ -56,7 +56,7 @@ from raysim.network.tensors import as_tensor
 T = TypeVar("T")
 DRAW = 1 << 20  # examples drawn at once: few calls, and a few megabytes
 TOO_MUCH_DATA = (
-    "The data would leave too little memory on the GPU, so every batch is sent from the host, which is slower. Each "
+    "The data would leave too little memory on the GPU, so every batch is sent from main memory, which is slower. Each "
     "actor on a GPU has its own copy of the data: fewer actors per GPU (a larger gpus_per_actor) have more room."
 )
 

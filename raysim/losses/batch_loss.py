@@ -20,7 +20,7 @@ class BatchLoss(Loss):
     is the metric "train_loss". Tests need a loss of each example, because they run in batches of another size and for
     each client: ``measure`` is the metric "loss".
 
-    Clients train one after the other (``Execution.form`` "loop"). The last batch of an epoch may be smaller.
+    Clients train one after the other (``execution.backend`` "loop"). The last batch of an epoch may be smaller.
 
     Paper: none; your own function.
 

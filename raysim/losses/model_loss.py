@@ -38,7 +38,7 @@ class ModelLoss(Loss):
     Args:
         labels: the keyword argument for the targets.
         on_batches: train on the network's loss of each whole batch, as a PyTorch loop does. Clients then train one
-            after the other (``Execution.form`` "loop").
+            after the other (``execution.backend`` "loop").
     """
 
     outputs_per_class = None

@@ -248,8 +248,8 @@ class NetworkFunction:
         """Raise ConfigError if raysim cannot call the network, which ``what`` needs."""
         if self.facts.uncalled:
             raise ConfigError(
-                f"{what} needs raysim to call the network, which only your functions do in this run. Leave that part "
-                f"out. {self.facts.uncalled}"
+                f"{what} needs raysim to call the network, which only your functions do in this run. Leave that "
+                f"component out. {self.facts.uncalled}"
             )
 
     def activations(self, weight: Callable[[nn.Module], int] = lambda layer: 1) -> float:
@@ -348,7 +348,7 @@ class NetworkFunction:
             if weight_B is not None:
                 raise ConfigError(
                     f"{name_of(self.loss)} takes a batch as a whole, but here its examples have weights. Set "
-                    "Execution.form to 'loop' or 'auto', which do not pad batches, and leave Local.objective out."
+                    "execution.backend to 'loop' or 'auto', which do not pad batches, and leave Local.objective out."
                 )
             return self.on_device(self.loss.whole_batch, outputs, unwritten(self.loss, y_B)).sum()
         if weight_B is None and self.on_cpu.takes_mean(self.loss, outputs, y_B):

@@ -133,7 +133,7 @@ class NeedsPlainCopies(StateChanged):
         return cls("", SharedState(plain=reason).merged_with(state or SharedState()))
 
     def __str__(self) -> str:
-        return f"{self.state.plain} This run cannot begin again. Start it with Execution.form 'own'."
+        return f"{self.state.plain} This run cannot begin again. Start it with execution.backend 'own'."
 
 
 def tensors_of(module: nn.Module) -> dict[str, Tensor]:

@@ -742,14 +742,16 @@ _STUDY = ColumnGroup(
         ColumnInfo("trials", "configurations that the variant has tried.", when="with ``tune``"),
         ColumnInfo(
             "edge",
-            "the fields whose chosen value is the smallest or largest that was tried.",
+            "the hyper-parameters whose chosen value is the smallest or largest that was tried.",
             when="with ``tune``",
         ),
         ColumnInfo("settled", "whether its search has little left to gain.", when="with ``tune``"),
     ),
 )
 
-_TRIAL = ColumnInfo("trial", "number of the configuration: one value for each field that the sweep varies.")
+_TRIAL = ColumnInfo(
+    "trial", "number of the configuration: one value for each hyper-parameter that the sweep varies."
+)
 _FIELD = ColumnInfo("FIELD", "its value in this configuration.")
 _SEED = ColumnInfo("seed", "seed of the run.")
 _WALL = ColumnInfo(
@@ -793,7 +795,7 @@ _SWEEP = ColumnGroup(
         ColumnInfo("tied", "whether the configuration shares the best mean with another."),
         ColumnInfo(
             "edge",
-            "in the first row, the fields whose best value is the smallest or the largest that was tried.",
+            "in the first row, the hyper-parameters whose best value is the smallest or the largest that was tried.",
         ),
         ColumnInfo("variant", "label of the variant.", when="in a sweep with variants"),
         ColumnInfo(
@@ -851,7 +853,7 @@ _REGIMES = ColumnGroup(
         ),
         ColumnInfo(
             "FIELD",
-            "the best value of a tuned field, or that of the axis.",
+            "the best value of a tuned hyper-parameter, or that of the axis.",
             when="unless the search is on a grid",
         ),
         ColumnInfo("COLUMN", "the metric.", when="without a target"),
@@ -899,7 +901,7 @@ PLACEHOLDERS = {
     "SET": "the ``name`` of a ``TestSet``.",
     "CLIENTS": "``MODEL_METRIC``, ``val_client_METRIC`` or ``unseen_METRIC``.",
     "COLUMN": "a column of ``result.metrics``.",
-    "FIELD": "the dotted path of a field that the sweep varies, such as ``local.optimizer.lr``.",
+    "FIELD": "the dotted path of a hyper-parameter that the sweep varies, such as ``local.optimizer.lr``.",
     "AXIS": "what ``along`` names, such as ``batch_size`` or ``cohort``.",
 }
 """The meaning of upper-case words in the names of columns."""

@@ -71,7 +71,7 @@ class Warned(Event):
 
 @dataclass(frozen=True, eq=False)
 class Ready(Event):
-    """Data, network and hosts are ready.
+    """Data, network and workers are ready.
 
     ``form`` and ``block`` describe how clients are trained, ``device`` is the hardware, and ``advice`` suggests faster
     settings. For a large model on CPUs, ``memory`` estimates the run's peak on the coordinator's machine, in bytes.
@@ -94,7 +94,7 @@ class Ready(Event):
 
 @dataclass(frozen=True, eq=False)
 class Timed(Event):
-    """Execution forms were timed, in seconds; ``form`` is the fastest."""
+    """Backends were timed, in seconds; ``form`` is the fastest."""
 
     kind: ClassVar[str] = "timed"
     seconds: dict[str, float]

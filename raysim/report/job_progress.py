@@ -132,7 +132,8 @@ class JobProgress:
         rows = _fit_rows(self.methods, max_rows or len(self.methods))
         metrics = {row.metric for row in rows if row.best}
         heading = next(iter(metrics)) if len(metrics) == 1 else "result"
-        lines = [("method", "phase", "trials", "runs", heading, "settings")]
+        is_one_sweep = self.kind == "sweep" and [row.label for row in rows] == [self.name]
+        lines = [("sweep" if is_one_sweep else "variant", "phase", "trials", "runs", heading, "settings")]
         for row in rows:
             best = f"{row.metric} {row.best}" if row.best and len(metrics) > 1 else row.best
             runs = f"{row.ended}/{row.total}"

@@ -142,7 +142,8 @@ def resume(
 
     Args:
         folder: the run's folder, a path or a URL.
-        simulation: the experiment, if parts of it exist in Python only, or to change its rounds, stop rules or loggers.
+        simulation: the experiment, if components of it exist in Python only, or to change its rounds, stop rules or
+            loggers.
         overrides: such changes of the experiment in the folder, as ``["rounds=200", "stop=[]"]``.
         progress: as for ``Simulation.run``.
         on_ray: run the coordinator in a Ray actor even without client actors. None does so in a Ray job, and if the

@@ -76,8 +76,8 @@ def submit(
     hidden = spec.opaque(simulation)
     if hidden:
         raise ConfigError(
-            f"This experiment cannot be submitted: {', '.join(hidden)} exists in Python only. Use parts that a file "
-            "can name (for data: Npz with .npz files, uploaded by --code)."
+            f"This experiment cannot be submitted: {', '.join(hidden)} exists in Python only. Use components that a "
+            "file can name (for data: Npz with .npz files, uploaded by --code)."
         )
     _require_uploaded(simulation, code)
     if code:

@@ -45,7 +45,7 @@ P = TypeVar("P", bound=Plugin)
 
 SEVERAL = {
     "study": ("a study: several variants of one experiment", "Run and compare them", "compare"),
-    "sweep": ("a sweep: one experiment over values of its fields", "Run it", "sweep"),
+    "sweep": ("a sweep: one experiment over values of its hyper-parameters", "Run it", "sweep"),
     "regimes": (
         "a probe of scaling: one experiment tuned along a field, such as the batch size",
         "Run it",
@@ -88,7 +88,7 @@ def build_experiment(cls: type[P], text: str, tree: dict[str, Any], name: str) -
     if python_only := missing_parts(text):
         raise ConfigError(
             f"This experiment is not complete: {python_only} exists in Python only, and the file has no more than a "
-            "digest. Run it from Python, with these parts."
+            "digest. Run it from Python, with these components."
         )
     name_it(tree, name)
     with looked_for_in(*code_folders(text)):

@@ -21,7 +21,7 @@ def dump(simulation: Plugin) -> str:
     """Return the experiment as YAML with every field.
 
     Raises:
-        ConfigError: a part exists in Python only, such as an array or a function of the script that runs.
+        ConfigError: a component exists in Python only, such as an array or a function of the script that runs.
     """
     return write_yaml(picture(simulation))
 

@@ -86,12 +86,12 @@ def _on_results(study: StudyTables) -> Iterator[str]:
     tests = study.tests(study.main_column())
     yield from describe_rule(tests)
     if study.tuning:
-        yield "A method never loses to its own special case."
+        yield "A variant never loses to its own special case."
     if study.target and any(sample.luck for sample in tests.samples.values()):
         yield (
             "A target is seen only at evaluations. So the root of the tuning variance is at least half the relative "
             "step between "
-            "two, and if methods are evaluated in different rounds, at least the log ratio of the cost to the least "
+            "two, and if variants are evaluated in different rounds, at least the log ratio of the cost to the least "
             "one possible."
         )
     yield "Bold marks the best mean, and results that it does not beat are underlined."

@@ -447,8 +447,8 @@ class Study:
 
         Returns:
             Text, or numbers with a row per variant, each metric beside its standard deviation (``_sd``). A tuned study
-            adds the chosen values by field, ``trials``, the fields whose value is at an ``edge``, and whether the
-            search has converged (``settled``).
+            adds the chosen values by hyper-parameter, ``trials``, the hyper-parameters whose value is at an ``edge``,
+            and whether the search has converged (``settled``).
         """
         if format == "latex":
             return write([*self._tables().final_values(), *self._tables().derived_tables()], format)
@@ -482,9 +482,9 @@ class Study:
 
             The ``answer`` is "better", "worse", "equal" (within 10 %) or "undecided"; "lower" or "higher" for a metric
             without a direction. ``clear`` says that one of the two beats the other, and ``overall`` is the answer
-            across all conditions. The test is on logarithms, and allows for the pair's ``luck`` in tuning; its
-            ``p_value`` is not yet corrected for all pairs. ``seeds_to_decide`` is about the number that an answer
-            needs, and infinite beyond 200.
+            across all conditions. The test is on logarithms, and allows for the pair's tuning variance (its root is
+            ``luck``); its ``p_value`` is not yet corrected for all pairs. ``seeds_to_decide`` is about the number that
+            an answer needs, and infinite beyond 200.
         """
         if format is None:
             return self._tables().difference_numbers()
@@ -522,7 +522,7 @@ class Study:
             folder: it may hold other files.
             panels: panels to use instead of the study's.
             width: of the figures in inches; None for 3.3, or 6.75 with more than two panels in a row.
-            options: for the curves of the methods, as for ``plot``.
+            options: for the curves of the variants, as for ``plot``.
 
         Raises:
             ConfigError: a file of one of these names exists, and raysim did not write it.

@@ -257,7 +257,7 @@ def split_spaces(
         paths = [over] if isinstance(over, str) else over
         if not isinstance(paths, (dict, list)) or not all(isinstance(path, str) for path in paths):
             raise ConfigError(
-                f"Variant {label!r}: over must be spaces by field, or a list of fields, got {shown(over)}."
+                f"Variant {label!r}: over must be spaces by dotted path, or a list of such paths, got {shown(over)}."
             )
         spaces |= paths if isinstance(paths, dict) else dict.fromkeys(paths, "auto")
     return [{path: value for path, value in each.items() if path != "over"} for each in changes], spaces

@@ -195,9 +195,9 @@ def describe_rule(tests: PairwiseTests) -> Iterator[str]:
     if tests.scale.is_share and max(values, default=0) <= 1:
         what = f"errors (1 - {label(tests.column)})"
         values = [1 - value for value in values]
-    yield f"Two methods are compared by a two-sided t-test on the logarithms of their {what}, paired by seed."
+    yield f"Two variants are compared by a two-sided t-test on the logarithms of their {what}, paired by seed."
     if len({tuple(sample.values) for sample in samples}) > 1:
-        yield "Methods without a common seed get Welch's test."
+        yield "Variants without a common seed get Welch's test."
     if min(values, default=0) < 0:
         yield "If a pair has a negative result, its results are divided by their mean size instead."
     if 0 in values:
@@ -212,15 +212,15 @@ def describe_rule(tests: PairwiseTests) -> Iterator[str]:
     has_luck = any(sample.luck for sample in samples)
     if has_luck:
         yield (
-            "The tuning variance of each method is added to the squared standard error, with Satterthwaite's degrees "
+            "The tuning variance of each variant is added to the squared standard error, with Satterthwaite's degrees "
             f"of freedom, unless all their results agree and neither variance reaches {TOLERANCE**2:g}."
         )
     if len(tests.grid.conditions) > 1:
         correlation = f", between which tuning errors have a correlation of {LUCK_CORRELATION:g}" * has_luck
         yield f"The overall verdict tests each seed's mean over the conditions{correlation}."
     yield (
-        f"A method is better if its test passes Holm's correction over all pairs of the table, at the "
-        f"{100 * LEVEL:g} % level. Otherwise two methods are equal if the {100 - 200 * LEVEL:g} % interval of their "
+        f"A variant is better if its test passes Holm's correction over all pairs of the table, at the "
+        f"{100 * LEVEL:g} % level. Otherwise two variants are equal if the {100 - 200 * LEVEL:g} % interval of their "
         f"ratio lies {WITHIN}, and else undecided."
     )
     if what != "results" and max(values, default=0) > 0.5:

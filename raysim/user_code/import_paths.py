@@ -216,7 +216,7 @@ def _beside(module: str, where: str) -> str:
             return module
     if module.partition(".")[0] in sys.stdlib_module_names:
         raise ConfigError(
-            f"{where}: {module} belongs to Python's standard library, which has no parts of experiments."
+            f"{where}: {module} belongs to Python's standard library, which has no components of experiments."
         )
     return module
 

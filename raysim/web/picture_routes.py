@@ -33,7 +33,7 @@ TITLES = {
     "clock": "timeline",
     "clients": "results per client",
     "round": "clients of the last round",
-    "sweep": "metric by field",
+    "sweep": "metric by hyper-parameter",
     "parallel": "all configurations",
     "regimes": "cost to reach the target",
 }

@@ -236,7 +236,7 @@ def test_a_name_that_a_probe_uses_is_refused():
         def measure(self, clients, rule, server):
             return {"low_loss": 1.0}
 
-    with pytest.raises(rs.ConfigError, match="low_loss, which another part"):
+    with pytest.raises(rs.ConfigError, match="low_loss, which another component"):
         experiment(TestSet("low", labels=[0]), probes=[Own()]).run(None)
 
 

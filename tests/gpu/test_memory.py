@@ -135,7 +135,7 @@ def test_stacks_are_halved_when_memory_runs_out(network):
     enough, used, _ = run(ready)
     little, _, told = run(ready, 0.4 * (used.peak - used.begun))
     agree(enough, little)
-    assert told == ["Out of memory with 40 clients at once on cuda: continuing with stacks of 10."]
+    assert told == ["Out of memory with 40 clients at once on cuda: continuing with 10 at once."]
 
 
 def test_stacks_fit_into_memory_that_is_known():

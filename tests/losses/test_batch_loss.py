@@ -77,7 +77,7 @@ def test_a_mean_over_the_batch_is_the_loss_of_each_example():
         (
             lambda: BatchLoss(F.cross_entropy, CrossEntropy()),
             {"execution": rs.Execution(form="stacked")},
-            "Execution.form",
+            "execution.backend",
         ),
         (
             lambda: BatchLoss(contrastive, CrossEntropy()),

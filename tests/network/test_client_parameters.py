@@ -80,7 +80,7 @@ class CheckpointedConvolution(Two):
         return checkpoint(self.c, self.a(x).unsqueeze(1), use_reentrant=False).squeeze(1)
 
 
-@pytest.mark.filterwarnings("ignore:This network cannot train as a stack")
+@pytest.mark.filterwarnings("ignore:This network cannot be vectorised over clients")
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize("net", Two.__subclasses__())
 def test_trains_as_in_torch(net, form):

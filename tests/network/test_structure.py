@@ -81,7 +81,7 @@ LIKE_CHAINS = {
 
 @pytest.mark.parametrize("form", ["auto", "loop"])
 @pytest.mark.parametrize("name", LIKE_CHAINS)
-@pytest.mark.filterwarnings("ignore:This network cannot train as a stack")
+@pytest.mark.filterwarnings("ignore:This network cannot be vectorised over clients")
 def test_networks_similar_to_chains_train_as_in_torch(name, form):
     assert_as_in_torch(LIKE_CHAINS[name], form=form)
 
@@ -129,7 +129,7 @@ VIEWS = {
 
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize("forward", VIEWS, ids=str)
-@pytest.mark.filterwarnings("ignore:This network cannot train as a stack")
+@pytest.mark.filterwarnings("ignore:This network cannot be vectorised over clients")
 def test_a_view_of_a_convolution_trains_as_in_torch(forward, form):
     build = lambda: Calling(VIEWS[forward], nn.Conv2d(1, 8, 3), nn.Linear(72, 3))
     assert_as_in_torch(build, IMAGES, form=form)

@@ -260,7 +260,7 @@ def test_doubtful_results_warn(returned, words):
         (lambda: judged(None, better={"elbo": "max"}), "there is none"),
         (lambda: judged(named).replaced(stop=(rs.Stop(patience=1),)), "does not measure. Known: dice"),
         (lambda: judged(named).replaced(stop=(rs.Stop(target={"elbo": 1}),)), "is not known"),
-        (lambda: judged(named).replaced(probes=(ByModule(),)), "another part"),
+        (lambda: judged(named).replaced(probes=(ByModule(),)), "another component"),
     ],
 )
 def test_refusals(make, words):

@@ -149,7 +149,7 @@ EARLIER = {
     "before": (experiment("server", before=[P.AdaptiveClip(1.0)]), "before the mechanism", False),
     "two clips": (experiment("client", after=[P.AdaptiveClip(1.0), P.Clip(1.0)]), "later transform", True),
     "period": (experiment("examples", **OPTIONS["adaptive period"][1]), "without noise", False),
-    "own rule": (experiment("server", rule=Adding("reports", only_in=0)), "user's parts", False),
+    "own rule": (experiment("server", rule=Adding("reports", only_in=0)), "user's components", False),
 }
 
 

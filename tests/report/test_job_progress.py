@@ -85,3 +85,11 @@ def test_a_reader_tells_a_killed_job_from_a_running_one(add):
     assert elsewhere.current_state() == "running"
     assert replace(elsewhere, updated=time.time() - 2 * SILENCE).current_state() == "killed"
     assert replace(elsewhere, updated=0, state="finished").current_state() == "finished"
+
+
+@pytest.mark.parametrize(
+    ("kind", "label", "heading"),
+    [("study", "s", "variant"), ("sweep", "FedAvg", "variant"), ("sweep", "s", "sweep")],
+)
+def test_rows_are_variants_unless_the_row_is_the_sweep_itself(add, kind, label, heading):
+    assert replace(add(Planned(label, 3)), kind=kind).table()[0][0] == heading

@@ -341,7 +341,7 @@ def test_variants_that_the_user_replaces_are_the_ones_that_are_tuned():
         ("study.tune.metric=unseen_loss", "measured on test examples alone"),
         ("study.budget={bits: 5}", "one cost with its limit"),
         ("study.budget={epsilon: 2}", "Variant 'FedAvg'.*GaussianMechanism"),
-        ("study.variants.FedAvg={over: 3}", "over must be spaces by field"),
+        ("study.variants.FedAvg={over: 3}", "over must be spaces by dotted path"),
         ("study={variants: {a: {over: [local.optimizer.lr]}}}", "Add tune: true"),
         ("study={variants: {a: {}}, budget: {rounds: 2}, tune: {at: {rounds: 3}}}", "leave at out"),
     ],

@@ -335,3 +335,9 @@ def test_restrictions_end_with_the_context(root):
     with confine_to(root), pytest.raises(ConfigError):
         rs.data.Npz("/etc/passwd")
     assert isinstance(rs.data.Npz("/etc/passwd"), Plugin)
+
+
+@pytest.mark.parametrize("name", ["backend", "form"])
+def test_the_line_of_a_field_is_found_under_both_of_its_names(root, name):
+    found = check(f"{EXPERIMENT}execution:\n  block: 2\n  {name}: quick\n", str(root))
+    assert found["line"] == EXPERIMENT.count("\n") + 3, found

@@ -135,7 +135,7 @@ def _unsupported_values(simulation: Simulation) -> Iterator[str]:
         yield f"placement.actors is {simulation.placement.actors}: vectorised runs share one process"
     shared = [name for name, form in FORMS.items() if form.shared_by_trials]
     if simulation.execution.form not in ("auto", *shared):
-        yield f"execution.form is {simulation.execution.form}"
+        yield f"execution.backend is {simulation.execution.form}"
     if not _stacks(simulation.rule):
         yield f"rule.{type(simulation.rule).__name__} is not known to work in vectorised runs"
     if isinstance(simulation.model, ModelWithKinds):

@@ -110,7 +110,7 @@ class Lockstep:
                     _run_round(self._host, live, pool, self._check_rule)
                     if self._has_own_code and global_generators.state() != undrawn:
                         raise NotStackable(
-                            "a part draws from a global random generator, which each run seeds"
+                            "a component draws from a global random generator, which each run seeds"
                         )
                     seconds = (time.perf_counter() - begin) / len(live)
                     due = [t for t in live if t.end_round(seconds)]

@@ -185,7 +185,7 @@ class Population:
             ready = replace(stacked, block=ready.block)  # a guarded rule gets the blocks of a single run
         if not FORMS[ready.form].stacks:
             raise NotStackable(
-                f"its network trains one client after the other (execution.form is {ready.form})"
+                f"its network trains one client after the other (execution.backend is {ready.form})"
             )
         require_agreement(self.simulations, ready.device)
         return ready

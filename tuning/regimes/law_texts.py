@@ -38,7 +38,7 @@ def _number(value: object) -> str:
 def describe_laws(block: RegimesConfig, laws: Laws) -> list[str]:
     """Return a line for each field's law, and one for the test."""
     words, values = field_labels(laws.settings), sorted(laws.tested)
-    lines = [f"Laws, with m for the {axis_words(block.axis)} and {block.level:.0%} intervals:"]
+    lines = [f"Scaling laws, with m for the {axis_words(block.axis)} and {block.level:.0%} intervals:"]
     lines += [f"  {_formula(words[path], setting, values)}" for path, setting in laws.settings.items()]
     return [*lines, _describe_test(laws.block, laws)]
 

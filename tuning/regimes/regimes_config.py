@@ -71,11 +71,11 @@ class RegimesConfig(Plugin):
             clients and the cohort.
         level: confidence level of the intervals.
         variants: experiments to compare, as changes to this one.
-        over: the fields to tune at each value: paths, or spaces by path as in a sweep. By default those of a tuned
-            study; but only the learning rate, by the grid ``steps``, along a short name to a target, without
+        over: the hyper-parameters to tune at each value: paths, or spaces by path as in a sweep. By default those of a
+            tuned study; but only the learning rate, by the grid ``steps``, along a short name to a target, without
             ``trials``, ``predict`` and ``at_once``.
-        trials: configurations to try at each value, and at the first three more for each field. By default 16 for one
-            field, and 14 more for each further one.
+        trials: configurations to try at each value, and at the first three more for each hyper-parameter. By default 16
+            for one, and 14 more for each further one.
         budget: a cost and its limit, such as ``{rounds: 100}`` or ``{tokens_seen: 1e7}``. The measure is then the
             metric at that budget.
         predict: values of the axis, for which the best settings are predicted and written as experiments.
@@ -85,7 +85,7 @@ class RegimesConfig(Plugin):
             that lose less enter the law. None takes it from the noise of the seeds.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
         at_once: trials that the search at a value proposes at once; 3 by default. More are for a large machine: each
-            run then has its own process, and a single field is tuned at two values side by side. Unlike
+            run then has its own process, and a single hyper-parameter is tuned at two values side by side. Unlike
             ``concurrent``, it changes the trials.
     """
 

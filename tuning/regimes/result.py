@@ -39,7 +39,7 @@ class Finding:
             most successful seeds, and their number.
         length: tokens in an example; None if the targets are not sequences of tokens.
         shortened: by value, the local steps of a round where the search took fewer than it was given.
-        spaces: the tuned fields, with the ranges in which the search began.
+        spaces: the tuned hyper-parameters, with the ranges in which the search began.
         tried: by value, all trials with the best first. Each has its ``point``, and ``scores`` for each seed.
         laws: the laws of the best settings and their test; None if there are too few values, or none were needed.
         client_updates: the work of all runs, in client updates.

@@ -85,7 +85,7 @@ def spaces_of(block: RegimesConfig, experiment: Simulation) -> dict[str, Space]:
     }
     spaces = read_spaces(experiment, {path: how for path, how in over.items() if how is not None}, None)
     if block.path in spaces or not spaces:
-        raise ConfigError(f"regimes.over must name fields other than the axis, {block.path}.")
+        raise ConfigError(f"regimes.over must name hyper-parameters other than the axis, {block.path}.")
     return spaces
 
 

@@ -251,5 +251,5 @@ def fields_to_tune(experiment: Simulation) -> dict[str, Any]:
         return over
     raise ConfigError(
         "There is nothing to tune: only your own code knows the learning rate. Give your training function or "
-        "optimiser a parameter lr, or name fields in over, such as over: [local.train.step]."
+        "optimiser a parameter lr, or name hyper-parameters in over, such as over: [local.train.step]."
     )

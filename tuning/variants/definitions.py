@@ -90,7 +90,7 @@ def own_spaces(label: str, over: Any) -> dict[str, Any]:
     spaces = with_own_terms({"over": read_over(over or {})})["over"]
     if not isinstance(spaces, dict):
         raise ConfigError(
-            f"Variant {label!r}: over must be spaces by field, or a list of fields, got {shown(over)}."
+            f"Variant {label!r}: over must be spaces by dotted path, or a list of such paths, got {shown(over)}."
         )
     return spaces
 

@@ -27,7 +27,7 @@ from ..sweep_outline import SweepOutline
 MIN_LUCK = 0.0225  # what a search that has settled leaves in each field
 ALIKE = 1e-3  # runs of two rules that compute the same differ by rounding, which training amplifies
 LUCK_RULE = (
-    "The tuning variance of a method, whose root stands beside its chosen values, is "
+    "The tuning variance of a variant, whose root stands beside its chosen values, is "
     f"f ({MIN_LUCK:g} k)² + s² / 2 + (g k² / 4)², in logarithms of that metric. Here f is its number of "
     "hyper-parameters, s the "
     "residual standard deviation of its three best trials on the seeds that they share, and g the gap from its best to "

@@ -152,9 +152,9 @@ class TuningReport:
         further = f", and the best ones on up to {seeds}" if seeds > block.seeds else ""
         stages = f", in stages of {units.count_text(block.at_once, 'trial')}" if block.at_once else ""
         sentences = [
-            f"Each method is tuned{' under each condition' if self.grid else ''} with {span_text(numbers['trials'])} "
+            f"Each variant is tuned{' under each condition' if self.grid else ''} with {span_text(numbers['trials'])} "
             f"trials, by {ranking.measure_in_words(block.metric, block.at)}.",
-            f"We tune {join_words(field_labels(paths).values())}, as far as a method has them."
+            f"We tune {join_words(field_labels(paths).values())}, as far as a variant has them."
             if paths
             else "",
             f"The search is {block.search}{stages}; each trial runs on "

@@ -310,7 +310,7 @@ class VariantSweep:
         return group_by_trial(found.runs)[found.table().iloc[0]["trial"]]
 
     def edges(self, label: str) -> tuple[str, ...]:
-        """Return the fields whose value in a variant's winner is the smallest or largest that was tried."""
+        """Return the hyper-parameters whose value in a variant's winner is the smallest or largest that was tried."""
         found = self.variants[label]
         return tables.fields_at_edge(found.table(), found.runs, found.outline)
 

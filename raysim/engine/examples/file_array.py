@@ -172,9 +172,9 @@ class LazyArray(FileArray):
 
     def __array__(self, *_: Any, **__: Any) -> np.ndarray:
         raise ConfigError(
-            "A part of this experiment needs all examples or labels at once, as partitions by label, balanced class "
-            "weights and attacks on data do, but a function gives each client's only when they are needed. Leave that "
-            "part out, or give a list of the clients' data sets."
+            "A component of this experiment needs all examples or labels at once, as partitions by label, balanced "
+            "class weights and attacks on data do, but a function gives each client's only when they are needed. Leave "
+            "that component out, or give a list of the clients' data sets."
         )
 
     copy = reshape = __array__
@@ -245,8 +245,8 @@ class CorpusArray(LazyArray):
 
     def __array__(self, *_: Any, **__: Any) -> np.ndarray:
         raise ConfigError(
-            "A part of this experiment needs all tokens at once, as balanced class weights and attacks on data do, but "
-            "those of a Corpus stay on disk. Leave that part out, or give windows of tokens as Arrays."
+            "A component of this experiment needs all tokens at once, as balanced class weights and attacks on data "
+            "do, but those of a Corpus stay on disk. Leave that component out, or give windows of tokens as Arrays."
         )
 
     copy = reshape = __array__

@@ -99,7 +99,7 @@ def can_stack(network: NetworkFunction, examples: ShardedSet, form: Form, target
     if reason is None or (target not in ("", here) and reason.lacks_rule):
         return True
     warnings.warn(
-        f"This network cannot train as a stack ({reason.text}): clients train in a loop.",
+        f"This network cannot be vectorised over clients ({reason.text}): clients train in a loop.",
         LoopWarning,
         stacklevel=3,
     )

@@ -52,7 +52,7 @@ class Compiled(Stacked):
 
     @classmethod
     def refusal(cls, network: NetworkFunction, device: str) -> str:
-        """Refuse what torch.compile cannot stack, and a machine without a compiler."""
+        """Refuse what torch.compile cannot vectorise, and a machine without a compiler."""
         if network.facts.draws:
             return (
                 "This network draws with torch's functions (F.dropout, attention with dropout), which are not "
@@ -60,7 +60,7 @@ class Compiled(Stacked):
             )
         recurrent = nn.LSTM if device == "cpu" else nn.RNNBase
         if any(isinstance(layer, recurrent) for layer in network.module.modules()):
-            return "This network has recurrent layers, which torch.compile cannot stack"
+            return "This network has recurrent layers, which torch.compile cannot vectorise"
         if device == "cpu" and not has_compiler():
             return "No C++ compiler was found, which torch.compile needs on a CPU"
         if (

@@ -59,7 +59,9 @@ if TYPE_CHECKING:
 
 PADDED = 1.1
 """The largest client's examples over the mean, from which the loops take the gradients of a block."""
-_NO_STAGES = "Execution.form 'fused' cannot train this network: {}. Use 'auto' for the fastest form that can."
+_NO_STAGES = (
+    "Execution.backend 'fused' cannot train this network: {}. Use 'auto' for the fastest backend that can."
+)
 
 
 def stages_of(network: NetworkFunction, training: bool = True) -> Graph:
@@ -124,7 +126,7 @@ class Fused(Form):
     def refusal(cls, network: NetworkFunction, device: str) -> str:
         """Refuse a GPU, and layers or losses for which there are no loops."""
         if device != "cpu":
-            return "Execution.form 'fused' runs on CPUs, and this experiment on a GPU. Use 'auto' instead."
+            return "Execution.backend 'fused' runs on CPUs, and this experiment on a GPU. Use 'auto' instead."
         reason = lacks(network)
         return reason and _NO_STAGES.format(reason)
 

@@ -50,8 +50,8 @@ class InPlace(Form):
         if network.chain is not None:
             return ""
         return (
-            "Execution.form 'inplace' needs an nn.Sequential of Flatten, Linear and ReLU, Tanh or Sigmoid layers, and "
-            "a loss that has its gradient as a closed form. Use 'auto', 'stacked' or 'loop' for this model."
+            "Execution.backend 'inplace' needs an nn.Sequential of Flatten, Linear and ReLU, Tanh or Sigmoid layers, "
+            "and a loss that has its gradient as a closed form. Use 'auto', 'stacked' or 'loop' for this model."
         )
 
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:

@@ -95,7 +95,7 @@ class Stacks:
                 continue
             if failed and not self._told:
                 self._told = True
-                slower = "with rows and data in the host's memory" if left else f"with stacks of {b - a}"
+                slower = "with rows and data in main memory" if left else f"with {b - a} at once"
                 text = f"Out of memory with {failed} {unit}s at once on {self.device}: continuing {slower}."
                 warnings.warn(text, GpuMemoryWarning, stacklevel=2)
             yield result.pop()  # keep nothing while the next stack is computed

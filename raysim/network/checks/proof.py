@@ -259,8 +259,8 @@ def _require_real(named: Mapping[str, Tensor], facts: NetworkFacts) -> None:
             )
         if p.dtype != torch.float32 and not any_precision:
             raise ConfigError(
-                f"The model's parameter '{name}' is {dtype}, and the fast forms train in float32. Call .float() on the "
-                "network to use them."
+                f"The model's parameter '{name}' is {dtype}, and the fast backends train in float32. Call .float() on "
+                "the network to use them."
             )
 
 

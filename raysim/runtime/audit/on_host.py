@@ -92,7 +92,7 @@ def _in_training(host: Host, audit: Audit, x_P: Tensor) -> str:
         fault = TrainingAudit(host, audit.ids_C, audit.round, audit.like).find_fault(x_P)
     except StateChanged as changed:
         return f"The model changes or unfreezes '{changed.name}' while it trains."
-    return fault and f"In the form {host.form_name!r} the model does not train as in PyTorch: {fault}."
+    return fault and f"With the backend {host.form_name!r} the model does not train as in PyTorch: {fault}."
 
 
 @torch.no_grad()

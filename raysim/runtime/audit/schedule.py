@@ -32,8 +32,8 @@ FREE = 7e9
 BATCHES, PASSES = 14, 300
 """The work of an audit: so many steps through torch's layers, and operations for each parameter."""
 KEEPS_FORM = (
-    "{} An earlier release of raysim began this run, so it keeps its form, and its results are not those of PyTorch. "
-    "To correct that, run its experiment.yaml again."
+    "{} An earlier release of raysim began this run, so it keeps its backend, and its results are not those of "
+    "PyTorch. To correct that, run its experiment.yaml again."
 )
 
 FindFault = Callable[[Audit, Tensor], str]

@@ -101,7 +101,7 @@ def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> 
     for fault in faults:
         warnings.warn(
             f"An earlier release of raysim began the run in {place}, in which {fault}. This release computes that "
-            "correctly, so the final weights or metrics may differ. To use one method throughout, run its "
+            "correctly, so the final weights or metrics may differ. To use one computation throughout, run its "
             "experiment.yaml again.",
             ReproducibilityWarning,
             stacklevel=3,

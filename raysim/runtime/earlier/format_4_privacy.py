@@ -42,7 +42,7 @@ def wrong_epsilon(ready: Prepared, column: str) -> Iterator[str]:
         yield "was reported although data were used without noise"
     selection = simulation.selection if column == EPSILON else None  # DP-SGD refused to give it losses
     if has_own_code((simulation.rule, simulation.uplink, selection)):
-        yield "was reported without a check of what the user's parts read"
+        yield "was reported without a check of what the user's components read"
     if column == EPSILON:
         yield from _wrong_for_clients(ready)
 

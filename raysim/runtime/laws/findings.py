@@ -24,12 +24,12 @@ QUICK = 2e10
 
 @dataclass(frozen=True)
 class Finding:
-    """What has become of one law.
+    """What has become of one invariant.
 
     Args:
         law: its name.
         status: whether it holds.
-        part: the field and class of the part that breaks it, or of all that may.
+        part: the field and class of the component that breaks it, or of all that may.
         evidence: what was seen, or why it was not tried.
         cure: what to change.
     """
@@ -42,10 +42,10 @@ class Finding:
 
     def __str__(self) -> str:
         if self.status == "broken":
-            return f"{self.part} breaks the law of {self.law}: {self.evidence}. {self.cure}"
+            return f"{self.part} breaks the invariant of {self.law}: {self.evidence}. {self.cure}"
         if self.status == "holds":
-            return f"The law of {self.law} holds."
-        return f"The law of {self.law} was not tried: {self.evidence}."
+            return f"The invariant of {self.law} holds."
+        return f"The invariant of {self.law} was not tried: {self.evidence}."
 
 
 def own_parts(simulation: Simulation) -> dict[str, str]:

@@ -454,15 +454,15 @@ def require_apart(evaluation: Evaluation, row: Mapping[str, Any], more: Mapping[
     """Refuse a column of a test set or of the function if a rule or a probe reports it too, in ``more``."""
     if evaluation.function is not None and (both := sorted(row.keys() & more.keys())):
         raise ConfigError(
-            f"Evaluation.function gives the column {both[0]}, which another part of the experiment reports too. "
+            f"Evaluation.function gives the column {both[0]}, which another component of the experiment reports too. "
             "Give one of them another name."
         )
     for each in evaluation.test_sets:
         for column in sorted(map(each.column, evaluation.measured)):
             if column in row and column in more:
                 raise ConfigError(
-                    f"The test set {each.name} has the column {column}, which another part of the experiment reports "
-                    "too. Give the set another name."
+                    f"The test set {each.name} has the column {column}, which another component of the experiment "
+                    "reports too. Give the set another name."
                 )
 
 

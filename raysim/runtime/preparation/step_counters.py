@@ -67,7 +67,7 @@ def require_warm_up_ends(
         raise ConfigError(
             f"The model counts its calls in {' and '.join(map(repr, counters))}, and changes only after more than "
             f"{steps} of them. That would never happen: each local training counts from the start, and ends before. "
-            "Set the count from client.round in a training function (Local.train), or set Execution.form to 'own' "
+            "Set the count from client.round in a training function (Local.train), or set execution.backend to 'own' "
             "to train the model as it is."
         )
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import yaml
 
+from raysim.engine.execution import Execution
 from raysim.spec.yaml_text import LOADERS
 
 _OF_READER = re.compile(r"The experiment[^:]*: line (\d+), column \d+: ")
@@ -77,7 +78,12 @@ def _parts(node: yaml.Node, seen: set[int]) -> Iterator[tuple[str, tuple[int, ya
 def _keys(node: yaml.Node | None) -> dict[str, tuple[int, yaml.Node]]:
     """The fields of a mapping with their lines; {} for other nodes."""
     pairs = node.value if isinstance(node, yaml.MappingNode) else ()
-    return {key.value: (_line(key), value) for key, value in pairs if isinstance(key, yaml.ScalarNode)}
+    keys = {key.value: (_line(key), value) for key, value in pairs if isinstance(key, yaml.ScalarNode)}
+    for names in Execution.other_names.items():  # a message may use the name that the text does not
+        for name, other in (names, names[::-1]):
+            if name in keys:
+                keys.setdefault(other, keys[name])
+    return keys
 
 
 def _line(node: yaml.Node) -> int:

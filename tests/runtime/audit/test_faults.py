@@ -227,6 +227,6 @@ def test_a_run_of_an_earlier_release_keeps_its_form(monkeypatch, tmp_path):
         sim.run(tmp_path / "run")
     a_gradient_is_too_long(monkeypatch)
     for rounds in (4, 8):
-        with pytest.warns(UserWarning, match="keeps its form"):
+        with pytest.warns(UserWarning, match="keeps its backend"):
             rs.resume(tmp_path / "run", sim.replaced(rounds=rounds))
         assert json.loads((tmp_path / "run" / "run.json").read_text())["form"] == "stacked"

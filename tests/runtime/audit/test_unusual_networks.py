@@ -167,7 +167,7 @@ def test_unusual_networks_train_as_in_torch(name, form):
 
 def test_a_stack_is_held_to_the_loop_on_a_padded_batch():
     """A GPU has only this check of its stacks."""
-    with pytest.warns(UserWarning, match="cannot train as a stack .its gradients differ"):
+    with pytest.warns(UserWarning, match="cannot be vectorised over clients .its gradients differ"):
         assert prepare(experiment(UNUSUAL["centred gradient"], "stacked")).form == "loop"
 
 

@@ -42,14 +42,14 @@ def test_a_mistake_shows_beside_weights_that_amplify_rounding():
     """A bias before batch normalisation has only rounding for a gradient, which Adam turns into whole steps."""
     unstable = experiment(rs.optimizers.Adam(0.01), model=normalised(bias=True))
     assert rs.check(unstable.replaced(rule=RIGHT))
-    with pytest.raises(rs.ConfigError, match=r"Sending in rule breaks the law of blocks.*keepdim"):
+    with pytest.raises(rs.ConfigError, match=r"Sending in rule breaks the invariant of blocks.*keepdim"):
         rs.check(unstable.replaced(rule=sending(mistakes.norm_of_the_block)))
 
 
 def test_laws_can_be_skipped_and_wrong_arguments_are_explained():
     sim = experiment(rule=mistakes.SortedRows())
     assert rs.check(sim, skip=["renumbering"])
-    with pytest.raises(rs.ConfigError, match=r"no law 'ids'.*renumbering"):
+    with pytest.raises(rs.ConfigError, match=r"no invariant 'ids'.*renumbering"):
         rs.check(sim, skip=["ids"])
     with pytest.raises(rs.ConfigError, match="needs a Simulation"):
         rs.check(sim.rule)
@@ -68,7 +68,7 @@ def test_the_doctor_reports_the_same():
     problems = [
         each for each in diagnose(experiment(rule=mistakes.MomentumInSelf())) if each.level == "problem"
     ]
-    assert [each.name for each in problems] == ["law of resuming"]
+    assert [each.name for each in problems] == ["invariant of resuming"]
     assert "server.state" in problems[0].advice
 
 
@@ -168,7 +168,7 @@ def test_a_verdict_is_not_reused_for_other_values_or_in_another_job(monkeypatch)
 
 def test_a_study_warns_of_a_broken_law():
     study = rs.Study("laws", {"mine": experiment(rule=sending(mistakes.norm_of_the_block))}, seeds=1)
-    with pytest.warns(UserWarning, match="Sending in rule breaks the law of blocks"):
+    with pytest.warns(UserWarning, match="Sending in rule breaks the invariant of blocks"):
         study.run(None)
 
 

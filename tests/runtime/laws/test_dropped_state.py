@@ -134,7 +134,7 @@ def test_a_right_method_passes(method):
 def test_a_check_that_could_try_nothing_does_not_pass():
     sim = experiment(**at_server("return server.at(x + d * (0 * d).sum() / (0 * d).sum())"))
     assert not rs.check(sim, raises=False)
-    with pytest.raises(rs.ConfigError, match="could try no law: the run diverges"):
+    with pytest.raises(rs.ConfigError, match="could try no invariant: the run diverges"):
         rs.check(sim)
 
 

@@ -80,7 +80,7 @@ def test_client_functions_get_the_values_of_a_single_run(at_server, at_clients):
         ("self.__dict__['m'] = m_P", PLAIN, "changes its attributes"),
         ("SEEN.append(self.a); clients.mean(sent, server.x_P, 1); m_P *= SEEN.pop()", PLAIN, "changes its"),
         ("", f"{PLAIN} + (torch.randn_like(x_P) if cohort.round > 4 else 0)", "global random generator"),
-        ("", "u = cohort.update(x_P); return u / u.norm()", "breaks the law of blocks"),
+        ("", "u = cohort.update(x_P); return u / u.norm()", "breaks the invariant of blocks"),
         ("", f"getattr(cohort, 'state').rows('c', x_P); {PLAIN}", "Declare kept_rows"),
     ],
 )

@@ -90,7 +90,7 @@ class Unknown(Averaging):
     ("change", "words"),
     [
         ({"placement": rs.Placement(actors=2)}, "placement.actors is 2"),
-        ({"execution": rs.Execution(form="compiled")}, "execution.form is compiled"),
+        ({"execution": rs.Execution(form="compiled")}, "execution.backend is compiled"),
         ({"rule": Unknown()}, "rule.Unknown is not known to work in vectorised runs"),
         ({"rule": FedNova()}, "rule.FedNova is not known"),
         ({"probes": (rs.probes.Drift(),)}, "probe Drift looks"),
