@@ -230,6 +230,10 @@ def test_the_first_page_is_short():
     assert len(text(ROOT / "README.md").splitlines()) <= 150
 
 
+def test_the_guide_has_at_most_26_pages():
+    assert len(list(DOCS.glob("*.md"))) <= 26, "Merge the topic into a page, or move it to the details."
+
+
 def test_guide_and_details_stay_under_90_000_words():
     """Counted as ``wc -w`` does, with tables and code. The reference from docstrings has no limit."""
     pages = [*DOCS.glob("*.md"), *DOCS.glob("reference/details/*.md")]

@@ -1,4 +1,4 @@
-"""Both pages of results have the words of the papers' files as they are now, and the command can still write to them."""
+"""Both pages of results have the words of the papers' files as they are now, and the command can write to them."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""docs/privacy.md: the epsilons that it prints."""
+"""docs/privacy.md: the epsilons, accuracies and successes of attacks that it prints."""
 
 import re
 from dataclasses import replace
@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 import raysim as rs
-from tests.docs.samples import page_text
+from tests.docs import whole_text
+from tests.docs.samples import learns, with_fragments
 
 MARKS = [
     pytest.mark.filterwarnings(
@@ -26,11 +27,12 @@ def check(page, folder):
     assert 3.99 < last["epsilon"] <= 4
     assert last["noise_multiplier"] == pytest.approx(1.03, abs=0.005)
     check_table_of_epsilons(page["phones"], page["mechanism"])
+    check_attacks(page)
 
 
 def check_table_of_epsilons(private, mechanism):
     rows = re.findall(
-        r"^\| `(add_or_remove|replace)`(, `accountant: pld`)? \| (.*) \|$", page_text("privacy"), re.M
+        r"^\| `(add_or_remove|replace)`(, `accountant: pld`)? \| (.*) \|$", whole_text("privacy.md"), re.M
     )
     assert len(rows) == 3
     uniform = private.replaced(selection=rs.selection.Uniform())
@@ -43,3 +45,16 @@ def check_table_of_epsilons(private, mechanism):
         for sim, printed in zip(columns, cells.split(" | "), strict=True):
             result = sim.replaced({"local.steps": 1}, uplink=[noisy]).run(None)
             assert f"{result.metrics['epsilon'].iloc[-1]:.1f}" == printed.lower()
+
+
+def check_attacks(page):
+    attacked, defended = page["accuracies"]
+    assert attacked < 0.6
+    assert defended == pytest.approx(0.9, abs=0.05)
+    planted, baseline = page["successes"]
+    assert planted > 0.8
+    assert baseline < 0.1
+    assert page["before"] < 0.01
+    assert page["after"] == pytest.approx(0.9, abs=0.07)
+    (own,) = with_fragments("privacy", page["honest"].replaced(rounds=3), "trigger")
+    assert "attack_success" in learns(own).metrics

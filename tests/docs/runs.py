@@ -5,6 +5,7 @@ import re
 import torch
 
 import raysim as rs
+from tests.commands import call
 from tests.docs import whole_text
 from tests.docs.samples import with_fragments
 
@@ -43,3 +44,12 @@ def check(page, folder):
     third = every.run().model(3).state_dict()
     torch.testing.assert_close(third, small.replaced(rounds=3).run(None).weights(), rtol=0, atol=0)
     assert (folder / "runs/lr/0.1-1").is_dir()
+    check_dashboard(folder)
+
+
+def check_dashboard(folder):
+    server = rs.serve("runs")
+    server.close()
+    assert server.url.startswith("http://127.0.0.1:")
+    assert call("report", "runs", "-o", "report.html") == 0
+    assert '"first"' in (folder / "report.html").read_text(encoding="utf-8")

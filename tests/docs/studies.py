@@ -3,19 +3,26 @@
 import re
 import shlex
 import shutil
+import sys
 
 import pandas as pd
 import pytest
+import torch
 from typer.testing import CliRunner
 
 import raysim as rs
 from raysim.cli import app
 from tests.docs import blocks, commands, whole_text
+from tuning.population.limits import stackable
 
 PAGE = whole_text("studies.md")
 # Tuned learning rates are near divergence and amplify rounding, which may lead the search to a neighbouring value.
 ROUNDING = 0.04
 MARKS = [pytest.mark.filterwarnings("ignore:.*too few examples to hold one out")]  # in a seed of the tuning
+SMALL = [
+    "data=Digits", "model=Linear", "rounds=2", "study.seeds=1", "study.tune={trials: 2, recheck: 0}",
+    "study.conditions={h: {IID: {partition: {name: IID, clients: 10}}}, p: {20 %: {cohort: 2}}}",
+]  # fmt: skip
 
 
 def rows(heading):
@@ -46,10 +53,10 @@ def check(namespace, folder):
     shutil.copytree(folder / "runs/comparison/tuning", folder / "runs/three_rules/tuning")
     for block in blocks(PAGE, "sh"):
         for line in commands(f"```sh\n{block.code}```"):
-            if "mnist" not in line:  # a download, and minutes
+            if "mnist" not in line and "paper" not in line:  # a download, and minutes
                 ended = CliRunner().invoke(app, shlex.split(line)[1:])
                 assert ended.exit_code == 0, ended.output
-    for written in ("three_rules.png", "accuracy.pdf", "runs/three_rules/FedProx-4", "runs/comparison"):
+    for written in ("three_rules.png", "runs/three_rules/FedProx-4", "runs/comparison"):
         assert (folder / written).exists(), written
     text = (folder / "three_rules.yaml").read_text()
     from_yaml = rs.Study.from_yaml(text).read("runs/three_rules")
@@ -60,3 +67,37 @@ def check(namespace, folder):
     losses = untuned.table().loc[["SCAFFOLD", "FedAvg"], "loss"]
     assert list(losses) == pytest.approx([float(loss) for loss in shown], abs=0.002)
     assert untuned.differences().query("metric == 'loss' and variant == 'SCAFFOLD'")["clear"].item()
+    check_paper(namespace, folder)
+
+
+def check_paper(namespace, folder):
+    """The commands run, on digits and under one condition, and the rule is that of the formulas."""
+    assert len((folder / "paper.yaml").read_text("utf-8").strip().splitlines()) <= 30
+    for line in commands(PAGE.split("## The experiments of a paper")[1].split("\n# Comparing")[0]):
+        words = shlex.split(line)[1:]
+        if words[0] == "verify":  # as in a new process
+            del sys.modules["my_rules"]
+        ended = CliRunner().invoke(app, words + (SMALL if "paper.yaml" in words else []))
+        assert ended.exit_code == 0, (ended.output, ended.exception)
+    for name in re.findall(r"`([\w*-]+\.(?:tex|pdf|csv))`", PAGE.split("## The files of a paper")[1]):
+        assert list((folder / "paper").glob(name)), name
+
+    x, y = torch.randn(2, 8, 3, generator=torch.Generator().manual_seed(0))
+    W = momentum = torch.zeros(3, 3)
+    for _ in range(3):
+        V = start = W + 0.5 * momentum
+        for _ in range(2):
+            V = V - 0.1 * ((V @ x.T - y.T) @ x / 8 + 2.0 * (V - start))
+        momentum, W = V - W, V
+    net = torch.nn.Linear(3, 3, bias=False)
+    torch.nn.init.zeros_(net.weight)
+    small = rs.Simulation(
+        data=rs.data.Arrays(x, y, x, y),
+        partition=rs.partitions.IID(1),
+        model=rs.models.Custom(net),
+        local=rs.Local(rs.optimizers.SGD(lr=0.1), steps=2),
+        rule=namespace["FedACG"](0.5, 2.0),
+        rounds=3,
+    )
+    torch.testing.assert_close(small.run(None).x_P.view(3, 3), W)
+    assert stackable([small]) is None

@@ -1,8 +1,8 @@
-"""docs/training.md: its rules and settings train, its metrics are measured, and its budget holds."""
+"""docs/training.md: its rules and settings train, its metrics are measured, and its bits and budget hold."""
 
 from raysim import spec
 from tests.docs import blocks, whole_text
-from tests.docs.samples import learns
+from tests.docs.samples import learns, with_fragments
 
 
 def check(page, folder):
@@ -25,3 +25,17 @@ def check(page, folder):
 
     further = page["tested"].metrics.iloc[-1]
     assert further["noisy_accuracy"] < further["accuracy"] != further["loops_accuracy"]
+    check_compression(page)
+
+
+def check_compression(page):
+    plain = page["sim"].run(None).totals
+    assert plain["bits_up"] == 300 * 4810 * 32 == 46_176_000
+    assert page["sparse"].totals["bits_up"] == 300 * 48 * (32 + 13) == 648_000
+    brief = page["sim"].replaced(rounds=3)
+    (by_layer,) = with_fragments("reference/details/training", brief, "ByLayer")
+    assert learns(by_layer).totals["bits_up"] == 30 * (4736 * (4 + 1) + 74 * 16)
+    (downlink,) = with_fragments("training", brief, "downlink")
+    assert learns(downlink).totals["bits_down"] == 30 * 4810 * (32 + 2 * 9)
+    for name in ("loco", "denser", "demo"):
+        learns(page[name].replaced(rounds=5))
