@@ -1,5 +1,6 @@
 """Sphinx's settings for the manual as a site with search. development.md has the command."""
 
+import os
 import re
 import subprocess
 import sys
@@ -23,10 +24,32 @@ templates_path = ["templates"]
 
 root_doc = "README"
 extensions = ["myst_parser"]
+source_suffix = {".md": "markdown", ".myst": "markdown"}
 myst_heading_anchors = 4  # as on GitHub, so that links work in both places
 smartquotes = False  # or --flag would get a dash
 
 _ENTRY = re.compile(r"^(?:\||-) \[[^]]+\]\(([\w/]+)\.md\)", re.M)
+_DOCS = Path(__file__).resolve().parent
+_STAND_INS = {
+    _DOCS.parent / "examples" / "README.md": _DOCS / "site" / "examples.myst",
+    _DOCS.parent / "examples" / "papers" / "README.md": _DOCS / "site" / "more_papers.myst",
+}
+"""Sphinx reads only its own folder, so each page from outside has an empty file there."""
+
+
+def add_outside_pages(app: Any, name: str, source: list[str]) -> None:
+    """Fill each stand-in with its page, and lead links to the stand-ins."""
+    here = Path(app.env.doc2path(name)).resolve()
+    original = next((page for page, stand_in in _STAND_INS.items() if stand_in == here), here)
+    if original != here:
+        app.env.note_dependency(original)
+        source[0] = "---\norphan: true\n---\n" + original.read_text(encoding="utf-8")
+
+    def redirect(link: re.Match[str]) -> str:
+        target = (original.parent / link[1]).resolve()
+        return "](" + Path(os.path.relpath(_STAND_INS.get(target, target), here.parent)).as_posix()
+
+    source[0] = re.sub(r"\]\(([\w./-]+\.\w+)(?=[#)])", redirect, source[0])
 
 
 def add_navigation(app: Any, name: str, source: list[str]) -> None:
@@ -75,5 +98,6 @@ def finish_site(app: Any, error: Exception | None) -> None:
 
 def setup(app: Any) -> None:
     """Register the functions above; Sphinx calls this."""
+    app.connect("source-read", add_outside_pages)
     app.connect("source-read", add_navigation)
     app.connect("build-finished", finish_site)
