@@ -20,7 +20,15 @@ from tuning.definition import SweepDefinition
 pytestmark = pytest.mark.slow
 
 EXAMPLES = Path(__file__).parent.parent / "examples"
-FILES = sorted(EXAMPLES.glob("*.yaml"))
+FIGURES = EXAMPLES / "figures"
+FILES = sorted(
+    (
+        file
+        for file in EXAMPLES.rglob("*.yaml")
+        if not file.relative_to(EXAMPLES).parts[0].startswith("papers")
+    ),
+    key=lambda file: file.name,
+)
 HELD = {file: SEVERAL.keys() & spec.read(file.read_text(), []).keys() for file in FILES}
 STUDIES, SWEEPS, REGIMES = ([f for f in FILES if block in HELD[f]] for block in ("study", "sweep", "regimes"))
 
@@ -32,6 +40,9 @@ def short(study):
 
 
 def test_there_are_examples():
+    """Every picture but that of the built-in study of attacks has its file, so none is overlooked."""
+    pictures = {file.stem for file in FIGURES.glob("*.png")} - {"attacks"}
+    assert sorted(file.stem for file in STUDIES + SWEEPS + REGIMES) == sorted(pictures)
     assert {file.stem for file in STUDIES} >= {"gossip", "leader", "alignment", "corrected"}
     assert {file.stem for file in SWEEPS + REGIMES} >= {"sweep", "regimes", "regimes_gaussian", "local_steps"}
     assert [file.stem for file in FILES if not HELD[file]] == ["quickstart"]
@@ -58,14 +69,14 @@ def test_a_study_runs_and_has_its_columns_and_figure(file, tmp_path, monkeypatch
     assert table["loss"].map(math.isfinite).all()
     assert set(study.columns) <= set(table.columns)
     assert study.figure().axes
-    assert (EXAMPLES / f"{file.stem}.png").exists()
+    assert (FIGURES / f"{file.stem}.png").exists()
 
 
 def test_the_large_study_of_language_models_has_the_small_ones_methods_and_equal_tokens(tmp_path):
     small, large = (
         file.read_text()
         for file in (
-            EXAMPLES / "low_communication.yaml",
+            EXAMPLES / "compression/low_communication.yaml",
             EXAMPLES / "papers_at_scale/low_communication_150m.yaml",
         )
     )
@@ -95,14 +106,14 @@ def test_a_sweep_can_be_built_and_has_its_figure(file):
     plan = SweepDefinition.from_yaml(file.read_text(), name=file.stem)
     assert len(plan.points) > 1
     assert plan.how == "population"  # needs no Ray
-    assert (EXAMPLES / f"{file.stem}.png").exists()
+    assert (FIGURES / f"{file.stem}.png").exists()
 
 
 @pytest.mark.parametrize("file", REGIMES, ids=lambda file: file.stem)
 def test_a_probe_of_scaling_can_be_built_and_has_its_figure(file):
     probe = Regimes.from_yaml(file.read_text(), name=file.stem)
     assert len(probe.block.values) > 3
-    assert (EXAMPLES / f"{file.stem}.png").exists()
+    assert (FIGURES / f"{file.stem}.png").exists()
 
 
 @pytest.mark.parametrize("file", STUDIES + SWEEPS + REGIMES, ids=lambda file: file.stem)
@@ -110,6 +121,14 @@ def test_one_who_runs_several_experiments_as_one_is_told_the_command(file):
     (block,) = HELD[file]
     with pytest.raises(ConfigError, match=f"raysim {SEVERAL[block][2]} .*{file.name}"):
         read(file)
+
+
+def test_the_examples_fit_120_columns_and_name_files_that_exist():
+    for file in [*EXAMPLES.rglob("*.yaml"), *EXAMPLES.rglob("*.py")]:
+        text = file.read_text(encoding="utf-8")
+        assert max(map(len, text.splitlines())) <= 120, file
+        for named in re.findall(r"\b(?:examples|docs)/[\w/]+\.\w+", text):
+            assert (EXAMPLES.parent / named).exists(), (file, named)
 
 
 def test_the_study_of_rules_has_them_all():
@@ -121,14 +140,14 @@ def test_the_study_of_rules_has_them_all():
 
 
 def test_a_rule_from_scratch(capsys):
-    runpy.run_path(str(EXAMPLES / "rule_from_scratch.py"), run_name="__main__")
+    runpy.run_path(str(EXAMPLES / "custom_rules/rule_from_scratch.py"), run_name="__main__")
     lines = capsys.readouterr().out.splitlines()
     assert [line.split(":")[0] for line in lines] == ["Averaging", "EqualSay"]
     assert all(float(line.split()[-1].rstrip("%")) > 80 for line in lines)
 
 
 def test_the_personal_methods(capsys):
-    runpy.run_path(str(EXAMPLES / "personal_methods.py"), run_name="__main__")
+    runpy.run_path(str(EXAMPLES / "custom_rules/personal_methods.py"), run_name="__main__")
     lines = capsys.readouterr().out.splitlines()
     assert [line.split(":")[0] for line in lines] == ["FD", "FedNTD", "FedGH"]
     assert all(float(line.split()[-1].rstrip("%")) > 80 for line in lines)
@@ -136,7 +155,7 @@ def test_the_personal_methods(capsys):
 
 def test_the_study_of_personalised_methods(tmp_path, monkeypatch, capsys):
     """All methods can be built, and three go the whole way on small digits."""
-    script = runpy.run_path(str(EXAMPLES / "personal_study.py"))["main"].__globals__
+    script = runpy.run_path(str(EXAMPLES / "non_iid/personal_study.py"))["main"].__globals__
     digits = rs.data.Digits().load()
     x_N = digits.x_train.reshape(-1, 1, 8, 8)
     np.savez(

@@ -1,5 +1,7 @@
 """In a notebook runs show their progress, results show themselves, interrupting keeps what there is; examples hold."""
 
+import re
+
 import pytest
 
 from tests.notebooks import NOTEBOOKS, ROOT, Kernel
@@ -16,7 +18,7 @@ after_8 = {name: sum(run["loss"].iloc[2] for run in runs) for name, runs in stud
 assert after_8["alike"] < 0.9 * after_8["different"]
 assert abs(study.table()["accuracy"].diff().iloc[1]) < 0.03
 """,
-    "choosing_a_step_size": """
+    "choosing_a_learning_rate": """
 assert sweep.best().local.optimizer.lr == 0.3
 best_of = {steps: rows["local.optimizer.lr"].iloc[0] for steps, rows in grid.table().groupby("local.steps", sort=False)}
 assert best_of[1] == 1.0 and best_of[16] == 0.3
@@ -48,6 +50,12 @@ def kernel():
 
 def test_every_notebook_has_its_claims():
     assert {path.stem for path in NOTEBOOKS} == set(CLAIMS)
+
+
+def test_the_links_of_notebooks_lead_to_files():
+    for path in NOTEBOOKS:
+        for link in re.findall(r"\]\(([\w./]+\.(?:md|ipynb))", path.read_text(encoding="utf-8")):
+            assert (path.parent / link).exists(), (path.name, link)
 
 
 @pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda path: path.stem)

@@ -1,7 +1,9 @@
 # Line search under compression: 1 worker, least squares in 100 dimensions, 2 numbers per message.
 #
-#   raysim compare examples/compression/adaptive_compressed.yaml                               adaptive_compressed.png
-#   raysim compare examples/compression/adaptive_compressed.yaml data.clients=4 --folder runs/four     four workers
+#   raysim compare examples/compression/adaptive_compressed.yaml
+#       draws adaptive_compressed.png
+#   raysim compare examples/compression/adaptive_compressed.yaml data.clients=4 --folder runs/four
+#       four workers
 #
 # CSGD-ASSS: a line search finds each step, the step is scaled by a, and the entries that top-k drops are stored and
 # sent later. Stored entries are about 1/fraction rounds old when they are sent. The search ignores this delay and takes

@@ -1,7 +1,7 @@
 # Savings from compression: 16 clients with skewed labels send their updates in full, or in far fewer bits.
 #
-#   raysim compare examples/compression/compressed.yaml                                        compressed.png
-#   raysim compare examples/compression/compressed.yaml local.steps=1 --folder runs/one        a message after every step
+#   raysim compare examples/compression/compressed.yaml                                   compressed.png
+#   raysim compare examples/compression/compressed.yaml local.steps=1 --folder runs/one   a message after every step
 #
 # Per round, all but the stochastic sign are close. Per bit, top-k and signs reach the same loss with a seventieth
 # and a thirtieth of the traffic of full updates. They discard most of a row, so they need error feedback. QSGD and

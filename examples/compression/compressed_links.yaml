@@ -1,7 +1,9 @@
 # Time saved by compression: 16 clients on uplinks of about 100 kbit/s, where a full update takes 1.5 seconds.
 #
-#   raysim compare examples/compression/compressed_links.yaml                                  compressed_links.png
-#   raysim compare examples/compression/compressed_links.yaml devices.latency=1 --folder runs/latency        high latency
+#   raysim compare examples/compression/compressed_links.yaml
+#       draws compressed_links.png
+#   raysim compare examples/compression/compressed_links.yaml devices.latency=1 --folder runs/latency
+#       high latency
 #
 # To reach 95 %, signs take a tenth of the time of full updates. Top-k sends even less but is no faster: the rest of a
 # round is latency and computation, and it needs more rounds. With a latency of a second signs save half of the time,

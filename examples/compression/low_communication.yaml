@@ -1,6 +1,7 @@
 # Language models over slow links: ten methods at equal tokens, and the time to a loss from 100 Mbit/s to 100 Gbit/s.
 #
-#   raysim compare examples/compression/low_communication.yaml --ylim 1.6,2.7      low_communication.png, in 30 minutes of one core
+#   raysim compare examples/compression/low_communication.yaml --ylim 1.6,2.7
+#       draws low_communication.png, in 30 minutes of one core
 #   raysim compare examples/compression/low_communication.yaml data.path=my.txt --seeds 1
 #
 # It needs Tiny Shakespeare as tinyshakespeare.txt: data/tinyshakespeare/input.txt in github.com/karpathy/char-rnn.
@@ -9,9 +10,9 @@
 # Eight workers take 510 steps of 256 characters each: one pass. Their speed gives the ratio of computing to traffic
 # that papers_at_scale/low_communication_150m.yaml has with 65,536 tokens in a step at 400 TFLOP/s.
 #
-# Learning rates: the best of 0.005 times a power of two, by the final loss on seed 7. Both neighbours were worse. DiLoCo,
-# MuLoCo and Streaming DiLoCo also have the best outer momentum of 0.5, 0.7 and 0.9. Outer learning rates, other momenta and
-# sparse compression are the defaults of each rule, and are not tuned.
+# Learning rates: the best of 0.005 times a power of two, by the final loss on seed 7. Both neighbours were worse.
+# DiLoCo, MuLoCo and Streaming DiLoCo also have the best outer momentum of 0.5, 0.7 and 0.9. Outer learning rates, other
+# momenta and sparse compression are the defaults of each rule, and are not tuned.
 
 data: {name: Text, path: tinyshakespeare.txt, length: 64, test_fraction: 0.03}
 partition: {name: IID, clients: 8}
@@ -96,5 +97,6 @@ study:
       uplink: [Cast]
       rule: {name: Averaging, weighting: uniform}
       local.keep_state: false     # its kept state needs the exact mean of all workers
-      local.optimizer: {name: ScheduleFreeAdamW, lr: {name: WarmUp, steps: 60, then: 0.01}, beta2: 0.95, weight_decay: 0.1}
+      local.optimizer:
+        {name: ScheduleFreeAdamW, lr: {name: WarmUp, steps: 60, then: 0.01}, beta2: 0.95, weight_decay: 0.1}
   plot: {metric: loss, against: [tokens_seen, bandwidth]}

@@ -1,4 +1,6 @@
-"""Three published methods as rules of at most 30 lines: `python examples/custom_rules/personal_methods.py` (needs no Ray).
+"""Three published methods as rules of at most 30 lines. They need no Ray.
+
+    python examples/custom_rules/personal_methods.py
 
 They use only what docs/reference/details/personal.md describes.
 Shapes: C clients, B examples, K classes, D features, P parameters.

@@ -1,4 +1,6 @@
-"""A custom rule in a complete script: `python examples/custom_rules/rule_from_scratch.py` (takes seconds, needs no Ray).
+"""A custom rule in a complete script. It takes seconds, and needs no Ray.
+
+    python examples/custom_rules/rule_from_scratch.py
 
 In FedAvg's mean, clients with large updates outweigh the others. This rule first scales every update to the median
 length, so that all clients have equal influence on the direction.

@@ -1,6 +1,6 @@
 # Two levels: 50 clients in five groups. Links within a group are fast; a model takes about a second to reach the top.
 #
-#   raysim compare examples/decentralised/hierarchy.yaml                                         hierarchy.png
+#   raysim compare examples/decentralised/hierarchy.yaml   hierarchy.png
 #
 # Learning rate: for each variant the best of 0.1, 0.3 and 0.6 by the time to 95 %, on seed 7. It was 0.3 for all.
 

@@ -1,9 +1,11 @@
 # Leaders: 16 workers that share all data, pulled to the best of them (LSGD), to a centre (EASGD), or averaged.
 #
-#   raysim compare examples/decentralised/leader.yaml                                            leader.png
-#   raysim compare examples/decentralised/leader.yaml partition.name=IID --folder runs/shards    a fixed shard for each worker
+#   raysim compare examples/decentralised/leader.yaml
+#       draws leader.png
+#   raysim compare examples/decentralised/leader.yaml partition.name=IID --folder runs/shards
+#       a fixed shard for each worker
 #
-# All methods end level. But only a leader sends its model, and the others send just their loss, so one leader needs a
+# All variants end level. But only a leader sends its model, and the others send just their loss, so one leader needs a
 # sixteenth of the uplink. On fixed shards a leader fits its own examples and keeps the lead, and following it is worse.
 #
 # Learning rates and pulls were chosen with study.tune.trials=14.

@@ -1,11 +1,11 @@
 # Batch normalisation under label skew: 12 clients, each with mostly two or three digits.
 #
-#   raysim compare examples/non_iid/batch_norm.yaml                                                         batch_norm.png
-#   raysim compare examples/non_iid/batch_norm.yaml data=MNIST --folder runs/mnist            on MNIST, if you have its files
+#   raysim compare examples/non_iid/batch_norm.yaml                                  batch_norm.png
+#   raysim compare examples/non_iid/batch_norm.yaml data=MNIST --folder runs/mnist   on MNIST, if you have its files
 #
 # After 20 rounds: 79 % without normalisation, 96 % with batch normalisation, whether its layers are averaged or stay
 # with the clients (FedBN, designed for feature shift, not label skew), and 92 % with group normalisation. The execution
-# form is set because small networks run faster in torch as a stack.
+# backend is set because small networks run faster in torch as a stack.
 
 data: Digits
 partition: {name: Dirichlet, clients: 12, alpha: 0.1, min_examples: 10}
@@ -13,7 +13,7 @@ model: {name: CNN, channels: [8, 16], hidden: 32, norm: batch}
 local: {optimizer: {name: SGD, lr: 0.1}, steps: 6, batch_size: 16}
 rounds: 20
 evaluate_every: 2
-execution: {form: stacked}
+execution: {backend: stacked}
 evaluation: {test: 0.3, models: [server, own]}
 
 study:

@@ -1,7 +1,7 @@
 # Fairness: 40 clients with different labelling functions, and one small model that cannot suit them all.
 #
-#   raysim compare examples/non_iid/fair.yaml                                                                     fair.png
-#   raysim plot --clients runs/fair/FedAvg-0 --metric loss                          each client of one of the runs
+#   raysim compare examples/non_iid/fair.yaml                fair.png
+#   raysim plot --clients runs/fair/FedAvg-0 --metric loss   each client of one of the runs
 #
 # FedAvg has the lowest mean loss, but leaves a tenth of the clients at 0.88. The larger q, the less they are left
 # behind (0.83, 0.76); agnostic federated learning brings all clients to 0.70, which raises the mean loss by a fifth.

@@ -1,7 +1,7 @@
 # Privacy of single examples: four hospitals, each with its own mix of classes, train by DP-SGD.
 # Hiding a whole client among four is hopeless, but each can hide every one of its examples.
 #
-#   raysim compare examples/non_iid/hospitals.yaml                                         hospitals.png
+#   raysim compare examples/non_iid/hospitals.yaml   hospitals.png
 #
 # Each hospital adds its own noise, so the server need not be trusted. raysim finds the least noise with which no
 # hospital exceeds epsilon in 30 rounds; delta is 1e-5. A hospital has only about 360 examples; with more, privacy

@@ -1,10 +1,11 @@
 # One model for all, or one for each client? 50 clients, each with mostly two or three labels.
 #
-#   raysim compare examples/non_iid/personal.yaml                                                            personal.png
-#   raysim plot --clients runs/personal/Ditto-0             each client of one run, by its size and labels
+#   raysim compare examples/non_iid/personal.yaml   personal.png
+#   raysim plot --clients runs/personal/Ditto-0     each client of one run, by its size and labels
 #
 # Each client is tested on its own examples. Fine-tuning and Ditto's personal models do better than one global model.
-# Layers and models that only the client trains (FedPer, APFL) have too few examples here. examples/README.md has the numbers.
+# Layers and models that only the client trains (FedPer, APFL) have too few examples here. examples/README.md has the
+# numbers.
 
 data: Digits
 partition: {name: Dirichlet, clients: 50, alpha: 0.1, min_examples: 5}

@@ -3,8 +3,8 @@
 #   raysim compare examples/papers_at_scale/low_communication_150m.yaml data.path=FOLDER_OF_SHARDS
 #
 # It needs a corpus in GPT-2's tokens, such as FineWeb in the shards of llm.c. A run takes about 3e18 operations, and
-# there are ten. This file has not been run at its size. Its step sizes are usual ones and not tuned, and its target is
-# a guess: sweep the first, and set the second from the curves.
+# there are ten. This file has not been run at its size. Its learning rates are usual ones and not tuned, and its target
+# is a guess: sweep the first, and set the second from the curves.
 
 data: {name: Corpus, path: fineweb, vocabulary: 50304, length: 1024, test_tokens: 1048576}
 partition: {name: IID, clients: 8}
@@ -86,10 +86,12 @@ study:
     SparseLoCo: {rule: SparseLoCo}
     Streaming DiLoCo: {rule: {name: StreamingDiLoCo, fragments: 3, delay: 5, mix: 0.5, compressor: Cast}}
     NoLoCo: {rule: {name: NoLoCo, compressor: Cast}}
-    DES-LOC: {rule: {name: DESLOC, second: 3, compressor: Cast}}  # with the paper's 6, the embeddings of rare tokens blow up
+    # with the paper's 6, the embeddings of rare tokens blow up
+    DES-LOC: {rule: {name: DESLOC, second: 3, compressor: Cast}}
     schedule-free, averaged:
       uplink: [Cast]
       rule: {name: Averaging, weighting: uniform}
       local.keep_state: false     # its kept state needs the exact mean of all workers
-      local.optimizer: {name: ScheduleFreeAdamW, lr: {name: WarmUp, steps: 300, then: 2.0e-3}, beta2: 0.95, weight_decay: 0.1}
+      local.optimizer:
+        {name: ScheduleFreeAdamW, lr: {name: WarmUp, steps: 300, then: 2.0e-3}, beta2: 0.95, weight_decay: 0.1}
   plot: {metric: loss, against: [tokens_seen, bandwidth]}

@@ -5,7 +5,7 @@ https://arxiv.org/abs/2002.10940
 
 The data sets are the authors'; all other settings were chosen here. 31 clients with about two classes each vote with
 the signs of their gradients: full ones of a perceptron on MNIST, and those of a ResNet-20 on batches of 32 on CIFAR-10.
-Each method uses its best step size and bound, by the test accuracy.
+Each method uses its best learning rate and bound, by the test accuracy.
 """
 
 from raysim.tuning.papers import Claim, Paper, best, curves

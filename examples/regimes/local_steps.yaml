@@ -2,8 +2,10 @@
 # doubling the steps never halves the rounds, because the clients drift apart. Result: each doubling of the local steps
 # takes 0.67 times the rounds and the uplink, and 1.35 times the gradients, with no bend in between.
 #
-#   raysim regimes examples/regimes/local_steps.yaml                local_steps.png: rounds, and uplink on the right
-#   raysim regimes examples/regimes/local_steps.yaml partition.alpha=100            the same with nearly IID data
+#   raysim regimes examples/regimes/local_steps.yaml
+#       draws local_steps.png: rounds, and uplink on the right
+#   raysim regimes examples/regimes/local_steps.yaml partition.alpha=100
+#       the same with nearly IID data
 
 data:
   name: Digits

@@ -1,10 +1,12 @@
-# How large a batch is worthwhile? For each batch size, find the best learning rate and count the iterations that a small
-# network needs to reach a validation loss of 0.5 on handwritten digits, over three seeds.
+# How large a batch is worthwhile? For each batch size, find the best learning rate and count the iterations that a
+# small network needs to reach a validation loss of 0.5 on handwritten digits, over three seeds.
 #
-#   raysim regimes examples/regimes/regimes.yaml                                    regimes.png, a table, and a recommendation
+#   raysim regimes examples/regimes/regimes.yaml
+#       draws regimes.png, a table, and a recommendation
 #   raysim regimes examples/regimes/regimes.yaml regimes.metric=accuracy regimes.target=0.8
 #   raysim regimes examples/regimes/regimes.yaml regimes.along=clients 'regimes.values=[1,2,4,8,16,32,64,128]' \
-#     regimes.examples_per_round=null local.batch_size=4 regimes.max_rounds=8000         clients in place of the batch
+#     regimes.examples_per_round=null local.batch_size=4 regimes.max_rounds=8000
+#       clients in place of the batch
 #
 # Result: m* = 88 (76 to 102), where the gradient noise scale along the run is 103 (66 to 222). Takes up to three
 # minutes on two cores.
@@ -18,7 +20,8 @@ data:
 
 partition:
   name: IID
-  clients: 1          # batch size alone; with more clients, one step each equals a step on a proportionally larger batch
+  # batch size alone; with more clients, one step each equals a step on a proportionally larger batch
+  clients: 1
 
 model:
   name: MLP

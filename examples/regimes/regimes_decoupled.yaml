@@ -1,6 +1,6 @@
 # The hard case for momentum: inputs with one non-zero coordinate, where Nesterov's method fails with mini-batches.
 #
-#   raysim regimes examples/regimes/regimes_decoupled.yaml          regimes_decoupled.png; under two minutes on two cores
+#   raysim regimes examples/regimes/regimes_decoupled.yaml   regimes_decoupled.png; under two minutes on two cores
 #
 # With d = 32 coordinates L1/L and κ̃ are both 3 d = 96: SGD and MaSS should gain linearly from batches up to about 96,
 # and then no more; there are no diminishing returns in between. Single trajectories have heavier tails than their mean,
@@ -33,4 +33,5 @@ regimes:
   examples_per_round: 64
   variants:
     SGD: {}
-    MaSS: {local.optimizer: {name: MaSS, lr: 0.16, alpha: 0.1, kappa: 2}}    # alpha and kappa are replaced by the theoretical values
+    # alpha and kappa are replaced by the theoretical values
+    MaSS: {local.optimizer: {name: MaSS, lr: 0.16, alpha: 0.1, kappa: 2}}

@@ -1,12 +1,12 @@
 # Theory and measurement in one figure: least squares on Gaussian inputs, whose constants are known exactly.
 #
-#   raysim regimes examples/regimes/regimes_gaussian.yaml           regimes_gaussian.png; a few minutes on two cores
+#   raysim regimes examples/regimes/regimes_gaussian.yaml   regimes_gaussian.png; a few minutes on two cores
 #
-# 64 coordinates with largest eigenvalue L = 1 and trace 2 have L1 = 2 L + tr H = 4 and κ̃ = d + 2 = 66. So SGD should gain
-# linearly from batches up to about L1/L = 4, and then no more; MaSS linearly up to 4, like the square root up to 66, and
-# then no more. Result, with the best learning rate of each batch size: 4.4 (3.7 to 5.1) for SGD, 6.1 (5.5 to 6.9) and 67
-# (59 to 77) for MaSS. The intervals are those of the curve's fit; a target at a finite distance, and the best learning rates
-# in place of the theoretical ones, move it a little.
+# 64 coordinates with largest eigenvalue L = 1 and trace 2 have L1 = 2 L + tr H = 4 and κ̃ = d + 2 = 66. So SGD should
+# gain linearly from batches up to about L1/L = 4, and then no more; MaSS linearly up to 4, like the square root up to
+# 66, and then no more. Result, with the best learning rate of each batch size: 4.4 (3.7 to 5.1) for SGD, 6.1 (5.5 to
+# 6.9) and 67 (59 to 77) for MaSS. The intervals are those of the curve's fit; a target at a finite distance, and the
+# best learning rates in place of the theoretical ones, move it a little.
 #
 # 20,000 examples for batches up to 512, as batches are drawn without replacement and theory assumes independent draws.
 
@@ -40,4 +40,5 @@ regimes:
   examples_per_round: 256
   variants:
     SGD: {}
-    MaSS: {local.optimizer: {name: MaSS, lr: 0.25, alpha: 0.05, kappa: 2}}   # alpha and kappa are replaced by the theoretical values
+    # alpha and kappa are replaced by the theoretical values
+    MaSS: {local.optimizer: {name: MaSS, lr: 0.25, alpha: 0.05, kappa: 2}}

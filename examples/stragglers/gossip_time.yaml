@@ -1,6 +1,6 @@
 # Gossip with a straggler: one of 32 workers is ten times slower. Each worker holds one or two digits.
 #
-#   raysim compare examples/stragglers/gossip_time.yaml                                       gossip_time.png
+#   raysim compare examples/stragglers/gossip_time.yaml   gossip_time.png
 #
 # A synchronous round takes as long as the slow worker, on any graph: it holds up its neighbours first, and within a few
 # rounds all workers. AD-PSGD never waits: on the same ring it reaches 90 % seven times faster, with nearly as many

@@ -1,7 +1,7 @@
 # Who should take part? 10 of 100 clients train in a round. Each has few of the classes, and the slowest take thirty
 # times as long as the fastest.
 #
-#   raysim compare examples/stragglers/selection.yaml                                         selection.png
+#   raysim compare examples/stragglers/selection.yaml   selection.png
 #
 # To reach 93 %, uniform cohorts need 20 rounds and 6.0 simulated minutes. Power-of-choice needs the fewest rounds, 14,
 # but waits for slow clients too: 4.3 minutes. Oort avoids them once it has tried them all: 2.9 minutes. Simply taking

@@ -1,8 +1,8 @@
 # Stragglers: 20 of 100 clients train at any time, half of them more than twice as slow as the fastest, up to thirty
 # times.
 #
-#   raysim compare examples/stragglers/stragglers.yaml                                        stragglers.png
-#   raysim plot --clock runs/stragglers/FedBuff-0           timeline of the first rounds of that run
+#   raysim compare examples/stragglers/stragglers.yaml   stragglers.png
+#   raysim plot --clock runs/stragglers/FedBuff-0        timeline of the first rounds of that run
 #
 # A server that waits for all clients takes 7.7 simulated minutes to reach 95 %. One that takes the first 14 of 20, or
 # those that arrive within 4 seconds, needs a quarter of that, and FedBuff, which never waits, a seventh. Per client

@@ -1,9 +1,13 @@
 # A sweep: which learning rate, and how many local steps per communication round?
 #
-#   raysim sweep examples/sweeps/sweep.yaml                               21 configurations, three seeds each; table and figure
-#   raysim sweep --resume runs/sweeps/sweep                        resume it after Ctrl-C or a power cut
-#   raysim run runs/sweeps/sweep/best.yaml                         the best experiment, ready to run
-#   raysim sweep examples/sweeps/sweep.yaml sweep.scheduler=asha --folder runs/sweeps/asha      drop bad ones early (Ray Tune)
+#   raysim sweep examples/sweeps/sweep.yaml
+#       21 configurations, three seeds each; table and figure
+#   raysim sweep --resume runs/sweeps/sweep
+#       resume it after Ctrl-C or a power cut
+#   raysim run runs/sweeps/sweep/best.yaml
+#       the best experiment, ready to run
+#   raysim sweep examples/sweeps/sweep.yaml sweep.scheduler=asha --folder runs/sweeps/asha
+#       drop bad ones early (Ray Tune)
 #
 # Runs with the same number of local steps train as one stack in this process. With more local steps the same 30 rounds
 # get further and a small learning rate is good enough; a learning rate of 1.6 is too large for all of them.

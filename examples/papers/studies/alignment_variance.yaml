@@ -1,5 +1,5 @@
-# The variance of the clients' gradients by FedGA's β, on the task of alignment_federated.yaml with the authors' learning
-# rate. Nothing is tuned. β = 0 is FedAvg, and 0.025 the authors' choice.
+# The variance of the clients' gradients by FedGA's β, on the task of alignment_federated.yaml with the authors'
+# learning rate. Nothing is tuned. β = 0 is FedAvg, and 0.025 the authors' choice.
 data: {name: paper_tasks:Numbers, data: {name: MNIST, download: true}, each: 64, shrink: 4}
 partition: {name: SortedMix, clients: 47}
 model: {name: MLP, hidden: [64]}
