@@ -58,9 +58,11 @@ def chart_trials(sweeps: Mapping[str, Sweep]) -> ChartGroup:
 
 
 def draw_trials(name: str, sweeps: Mapping[str, Sweep], grid: Grid) -> Figure:
-    """Draw a line for each variant, in a panel for each condition."""
+    """Draw a line for each variant, in a panel for each condition. ``name`` is the figure's label, and not drawn."""
     draw = lambda panel, condition: _draw_panel(panel, grid.under(condition, sweeps), grid)
-    return draw_grid(grid, [draw], name)
+    figure = draw_grid(grid, [draw])
+    figure.set_label(name)
+    return figure
 
 
 def _draw_panel(panel: Axes, sweeps: Mapping[str, Sweep], grid: Grid) -> None:

@@ -138,14 +138,14 @@ _ROWS = 30  # clients in a timeline
 
 
 def draw_timeline(
-    spans: Sequence[tuple[str, int, float, float]], changes: Sequence[float], title: str
+    spans: Sequence[tuple[str, int, float, float]], changes: Sequence[float], name: str
 ) -> Figure:
     """Draw what clients do over time, one row each, with a thin line where the global model changes.
 
     Args:
         spans: activity, client, start and end, in seconds.
         changes: seconds at which the model changed; the figure ends with the last.
-        title: the figure's title.
+        name: of the run or experiment. It becomes the figure's label, which is not drawn.
     """
     from matplotlib.patches import Patch
 
@@ -173,8 +173,9 @@ def draw_timeline(
     panel.set_ylim(len(shown) - 0.4, -0.6)
     panel.set_yticks(range(len(shown)), [str(client) for client in shown], fontsize="x-small")
     quieten(panel)
-    more = f", {len(shown)} of {len(clients)} clients" if len(clients) > len(shown) else ""
-    figure.suptitle(f"{literal(title)}{more}", fontsize="large")
+    if len(clients) > len(shown):
+        panel.set_title(f"{len(shown)} of {len(clients)} clients", fontsize="medium")
+    figure.set_label(name)
     seen = {what for what, *_ in spans}
     handles: list[Any] = [Patch(color=colour, label=a) for a, colour in _ACTIVITIES.items() if a in seen]
     handles.append(panel.plot([], [], color="0.25", linewidth=0.7, label="the global model changes")[0])
@@ -183,7 +184,7 @@ def draw_timeline(
 
 
 def draw_devices(
-    numbers: Mapping[str, np.ndarray], available: np.ndarray, hours: np.ndarray, title: str
+    numbers: Mapping[str, np.ndarray], available: np.ndarray, hours: np.ndarray, name: str
 ) -> Figure:
     """Draw the share of devices below each speed and bandwidth, and the share that is available over time.
 
@@ -191,26 +192,26 @@ def draw_devices(
         numbers: properties in which devices differ, by name, with a value per device.
         available: share of devices that are available at each hour; empty if all always are.
         hours: simulated time.
-        title: the figure's title.
+        name: of the run or experiment. It becomes the figure's label, which is not drawn.
     """
     from raysim.report.notebook_figure import Figure
 
     number = len(numbers) + bool(len(available))
     figure = Figure(figsize=(1.2 + 3.6 * max(1, number), 3.6), layout="constrained")
     panels = list(figure.subplots(1, max(1, number), squeeze=False)[0])
-    for panel, (name, value_N) in zip(panels, numbers.items(), strict=False):
+    for panel, (quantity, value_N) in zip(panels, numbers.items(), strict=False):
         ordered = np.sort(value_N)
         share = np.arange(1, len(ordered) + 1) / len(ordered)
         panel.step(ordered, share * 100, where="post", color=COLOURS[0])
         if ordered[0] > 0 and ordered[-1] / ordered[0] > 3:
             make_logarithmic(panel, float(np.log10(ordered[-1] / ordered[0])), axis="x")
-        panel.set(xlabel=name, ylabel="devices below, %")
+        panel.set(xlabel=quantity, ylabel="devices below, %")
         quieten(panel)
     if len(available):
         panels[-1].plot(hours, available * 100, color=COLOURS[0])
         panels[-1].set(xlabel="simulated time, h", ylabel="available devices, %", ylim=(0, 102))
         quieten(panels[-1])
-    figure.suptitle(literal(title), fontsize="large")
+    figure.set_label(name)
     return figure
 
 
@@ -220,13 +221,13 @@ _LOW = 0.1  # fraction of the clients below the dashed line
 _MODELS = {"server": "the global model", "own": "own models", "tuned": "after local training"}
 
 
-def draw_client_metrics(clients: DataFrame, metric: str, title: str) -> Figure:
+def draw_client_metrics(clients: DataFrame, metric: str, name: str) -> Figure:
     """Draw a metric's distribution over clients by round, and each client of the last round by size and label skew.
 
     Args:
         clients: a run's table of clients.
         metric: "accuracy", "loss" or another that was measured.
-        title: the figure's title.
+        name: of the run or experiment. It becomes the figure's label, which is not drawn.
 
     Raises:
         ConfigError: the table does not have the metric.
@@ -238,7 +239,7 @@ def draw_client_metrics(clients: DataFrame, metric: str, title: str) -> Figure:
     lines = {model: f"{model}_{metric}" for model in _MODELS if f"{model}_{metric}" in clients}
     if not lines:
         known = sorted({c.partition("_")[2] for c in clients if c.partition("_")[0] in _MODELS})
-        raise ConfigError(f"No client's {metric} was measured in {title}. Known: {', '.join(known)}.")
+        raise ConfigError(f"No client's {metric} was measured in {name}. Known: {', '.join(known)}.")
     against = ["examples"] + ["label_skew"] * ("label_skew" in clients)
     figure = Figure(figsize=(1.4 + 4.2 * (1 + len(against)), 4.1), layout="constrained")
     first, *others = figure.subplots(1, 1 + len(against), sharey=True)
@@ -258,7 +259,7 @@ def draw_client_metrics(clients: DataFrame, metric: str, title: str) -> Figure:
     for panel in (first, *others):
         quieten(panel)
     figure.legend(*first.get_legend_handles_labels(), loc="outside lower center", ncols=4, frameon=False)
-    figure.suptitle(literal(title), fontsize="large")
+    figure.set_label(name)
     return figure
 
 
@@ -298,14 +299,14 @@ _ROUND = (
 """Columns of the panels, and their labels."""
 
 
-def draw_round(clients: DataFrame, title: str) -> Figure:
+def draw_round(clients: DataFrame, name: str) -> Figure:
     """Draw a dot for each client of a round: its losses, its update's norm and direction, and its time.
 
     Byzantine clients are crosses, and late ones have no fill.
 
     Args:
         clients: ``Result.cohort`` of a round.
-        title: the figure's title.
+        name: of the run or experiment. It becomes the figure's label, which is not drawn.
     """
     from raysim.report.notebook_figure import Figure
 
@@ -320,17 +321,18 @@ def draw_round(clients: DataFrame, title: str) -> Figure:
     panels = figure.subplots(1, len(known), squeeze=False)[0]
     for panel, (x, y, across, up) in zip(panels, known, strict=True):
         units = [scale(column, float(clients[column].abs().max())) for column in (x, y)]
-        for name, (chosen, look) in kinds.items():
+        for kind, (chosen, look) in kinds.items():
             if chosen.any():
                 some, look = clients[chosen], {"markersize": 5.5, "alpha": 0.75} | look
-                panel.plot(some[x] / units[0][0], some[y] / units[1][0], linestyle="", label=name, **look)
+                panel.plot(some[x] / units[0][0], some[y] / units[1][0], linestyle="", label=kind, **look)
         names = [
-            f"{name}, {unit}" if unit else name for name, (_, unit) in zip((across, up), units, strict=True)
+            f"{text}, {unit}" if unit else text for text, (_, unit) in zip((across, up), units, strict=True)
         ]
         panel.set(xlabel=names[0], ylabel=names[1])
         panel.set_ylim(0, 1.07 * max(0.0, float(clients[y].max())) / units[1][0] or 1)
         quieten(panel)
-    figure.suptitle(literal(title), fontsize="large")
+    figure.suptitle(f"round {clients['round'].iloc[0]}: {len(clients)} clients", fontsize="medium")
+    figure.set_label(name)
     if (clients["hostile"] | late).any():
         figure.legend(
             *panels[0].get_legend_handles_labels(), loc="outside lower center", ncols=3, frameon=False

@@ -1,11 +1,18 @@
 """Figures of clients: partitions with few and many clients, with and without labels; a timeline."""
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from raysim.core.interfaces import Dataset
 from raysim.core.losses import CrossEntropy, SquaredError
-from raysim.report.figures.client_figures import draw_partition, draw_timeline
+from raysim.report.figures.client_figures import (
+    draw_client_metrics,
+    draw_devices,
+    draw_partition,
+    draw_round,
+    draw_timeline,
+)
 from tests.report.drawn import drawn
 
 
@@ -72,3 +79,19 @@ def test_a_timeline_has_a_row_per_client_and_a_line_per_change():
     assert [label.get_text() for label in axes.get_yticklabels()] == ["2", "7"]
     assert sorted(bar.get_width() for bar in axes.patches) == [1.0, 2.0, 2.0]
     assert len(axes.collections[0].get_segments()) == 2
+
+
+def test_no_figure_shows_the_name_of_its_run():
+    from matplotlib.text import Text
+
+    columns = {"examples": [5, 9], "train_loss": 1.0, "server_loss": 1.0, "hostile": False, "unseen": False}
+    clients = pd.DataFrame({"round": 3, **columns})
+    figures = [
+        draw_timeline([("computes", client, 0.0, 2.0) for client in range(40)], [3.0], "fedavg-1"),
+        draw_devices({"speed": np.array([1.0, 2.0])}, np.empty(0), np.empty(0), "fedavg-1"),
+        draw_client_metrics(clients, "loss", "fedavg-1"),
+        draw_round(clients, "fedavg-1"),
+    ]
+    texts = {text.get_text() for figure in figures for text in figure.findobj(Text)}
+    assert not [text for text in texts if "fedavg" in text]
+    assert {"30 of 40 clients", "round 3: 2 clients"} <= texts
