@@ -19,7 +19,8 @@ IN_COLOURS, ON_AN_AXIS = 4.0, 6.0
 _GAP = 10.0  # a value this many times as far from the best as all better ones ends the range
 _NEAR = 0.01  # values within this share of the best one are never left out
 _ALIKE = 1e-5  # relative differences below this may come from rounding
-_BEYOND = "0.1"  # colour of bad values beyond the range
+_FEW = 8  # the median of so few values says little about which of them are bad
+_ORDINARY = 0.5  # of few values, colours show all that are within this share of the best one
 
 
 @dataclass(frozen=True)
@@ -68,6 +69,9 @@ class GoodRange:
             kept = _good_start(kept, reach)
         if mode != "min" and not log:
             kept = -_good_start(-kept[::-1], reach)[::-1]
+        if mode and reach == IN_COLOURS and len(every) <= _FEW:
+            best = kept[0 if mode == "min" else -1]
+            kept = np.union1d(kept, every[(abs(every - best) <= _ORDINARY * abs(best)) & (every <= cap)])
         low, high = float(kept[0]), float(kept[-1])
         return cls(low, high, log, bool(every[0] < low), bool(every[-1] > high), mode)
 
@@ -81,15 +85,14 @@ class GoodRange:
         return self.low <= value <= self.high
 
     def colours(self) -> dict[str, Any]:
-        """Return ``cmap`` and ``norm`` for matplotlib: bright is good, or large if that is not known."""
+        """Return ``cmap`` and ``norm`` for matplotlib: bright is good, or large if that is not known.
+
+        Values beyond the range have the colour of its end. A colour of their own would look like divergence.
+        """
         from matplotlib import colormaps
         from matplotlib.colors import LogNorm, Normalize
 
         shades = colormaps["viridis_r" if self.mode == "min" else "viridis"]
-        if self.below:
-            shades = shades.with_extremes(under=_BEYOND)
-        if self.above:
-            shades = shades.with_extremes(over=_BEYOND if self.mode else "#fffbd0")
         low, high = self.low, self.high
         if low == high:  # matplotlib would give all values one colour, also those beyond
             room = 0.1 * abs(low) or 0.1

@@ -29,6 +29,8 @@ GOOD = [0.30, 0.31, 0.33, 0.36]
         ([96.20, 96.21, 96.22, 95.9], "max", (95.9, 96.22, False)),
         ([1, 1 + 1e-9, 1 + 2e-9, 1.5], "min", (1, 1.5, False)),
         ([0.0], "min", (0, 0, False)),
+        ([0.267, 0.268, 0.27, 0.275, 0.333, 0.364], "min", (0.267, 0.364, False)),
+        ([95.0, 94.9, 94.8, 94.6, 90, 85], "max", (85, 95, False)),
     ],
 )
 def test_the_range(values, mode, expected):
@@ -36,6 +38,13 @@ def test_the_range(values, mode, expected):
     assert (found.low, found.high, found.log) == expected
     finite = np.array(values)[np.isfinite(values)]
     assert (found.below, found.above) == (finite.min() < found.low, finite.max() > found.high)
+
+
+@pytest.mark.parametrize(("values", "mode"), [([*GOOD, 2.3], "min"), ([96, 95, 93, 92, 10], "max")])
+def test_a_value_beyond_the_range_has_the_colour_of_its_end(values, mode):
+    colours = GoodRange.of(values, mode).colours()
+    worst, beyond = colours["cmap"](colours["norm"](values[-2:]))
+    assert beyond.tolist() == worst.tolist()
 
 
 def test_a_cap_leaves_out_any_number_of_values_but_not_all():
