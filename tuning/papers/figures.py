@@ -16,6 +16,8 @@ from raysim.study import summary
 from .claims import Runs
 
 if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
     from raysim.report.notebook_figure import Figure
 
 Drawing = tuple[str, str, Sequence[str] | Mapping[str, str], View]
@@ -26,7 +28,7 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
     """Draw up to three panels in a row, or more in two columns.
 
     A line is the mean over seeds, and its name has the values that tuning chose. If only some seeds diverged, the line
-    shows the others, and its name says so.
+    shows the others, and its name says so. Panels with the same lines share a legend.
 
     Args:
         seeds: runs of each seed.
@@ -47,8 +49,21 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
         ]
         summary.draw_curves(panel, runs, (metric, against), looks, view)
         panel.set_title(view.title or "", loc="left", fontsize="medium")
-        panel.legend(loc="upper left", bbox_to_anchor=(0, -0.17), frameon=False, fontsize="small")
+    _add_legends(figure.axes)
     return figure
+
+
+def _add_legends(panels: Sequence[Axes]) -> None:
+    """Add each legend once, below the last panel that has its lines. It names the panels if their titles differ."""
+    sharing: dict[tuple[str, ...], list[Axes]] = {}
+    for panel in panels:
+        sharing.setdefault(tuple(panel.get_legend_handles_labels()[1]), []).append(panel)
+    for alike in sharing.values():
+        titles = [title for title in dict.fromkeys(panel.get_title("left") for panel in alike) if title]
+        alike[-1].legend(
+            loc="upper left", bbox_to_anchor=(0, -0.17), frameon=False, fontsize="small", alignment="left",
+            title="; ".join(titles) if len(titles) > 1 else None, title_fontsize="small",
+        )  # fmt: skip
 
 
 def _drawn_runs(name: str, tables: list[pd.DataFrame]) -> tuple[str, list[pd.DataFrame]]:

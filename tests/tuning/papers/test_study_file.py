@@ -221,3 +221,12 @@ def test_one_diverged_seed_does_not_hide_the_others():
     panel = panels(seeds, [("loss", "round", ["SGD"], View())]).axes[0]
     assert panel.get_legend().get_texts()[0].get_text() == "SGD (1 of 3 diverged)"
     assert list(panel.lines[0].get_ydata()) == [4, 3, 2]
+
+
+def test_panels_with_the_same_lines_share_a_legend():
+    seeds = [{name: pd.DataFrame({"round": [0, 1], "loss": [2, 1]}) for name in ("SGD", "Adam")}]
+    lines = {"MLP": ["SGD", "Adam"], "CNN": ["SGD", "Adam"], "Linear": ["SGD"]}
+    figure = panels(seeds, [("loss", "round", names, View(title=title)) for title, names in lines.items()])
+    first, *others = (panel.get_legend() for panel in figure.axes)
+    assert first is None
+    assert [legend.get_title().get_text() for legend in others] == ["MLP; CNN", ""]
