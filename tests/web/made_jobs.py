@@ -19,7 +19,7 @@ def write_progress(folder, state, label="ours", **facts):
     storage.folder(folder).write(FILE, progress.to_json())
 
 
-def write_study(folder, methods=("ours", "theirs"), conditions=("IID",), seeds=2):
+def write_study(folder, methods=("ours", "theirs"), conditions=("IID",), seeds=2, cautions=()):
     """Write a finished study with curves of 100 points and a search for each cell, and return its report."""
     rows = falling(10)
     runs = [
@@ -48,7 +48,9 @@ def write_study(folder, methods=("ours", "theirs"), conditions=("IID",), seeds=2
     searches = [
         ChartGroup("search", f"{method}, {name}", (trials,)) for method in methods for name in conditions
     ]
-    report = JobReport("study", folder.name, f"{methods[0]} wins.", table, figures=(curves, *searches))
+    report = JobReport(
+        "study", folder.name, f"{methods[0]} wins.", table, cautions=cautions, figures=(curves, *searches)
+    )
     with renew_report(folder, lambda: report):
         write_progress(folder, "finished", ended=seeds * len(runs), total=seeds * len(runs))
     return report

@@ -178,6 +178,18 @@ def test_labels_stay_text_on_a_phone_and_in_a_file(tmp_path, browser, served):
             assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
 
 
+def test_curves_differ_in_dashes_results_look_like_text_and_commands_like_code(tmp_path, served):
+    write_study(tmp_path, cautions=("Repeat `raysim compare <b>.yaml` to continue.",))
+    page = served().page
+    assert page.locator(".caution").inner_text() == "Repeat raysim compare <b>.yaml to continue."
+    assert page.locator(".caution code").inner_text() == "raysim compare <b>.yaml"
+    lines = page.locator(".panels").first.locator("path[stroke-dasharray]").all()
+    assert len({line.get_attribute("stroke-dasharray") for line in lines}) == 2
+    colour = "element => getComputedStyle(element).color"
+    link, label = (page.locator(f".results .written {what}").first for what in ("td a", "td"))
+    assert link.evaluate(colour) == label.evaluate(colour)
+
+
 def test_a_study_that_is_newer_than_the_last_scan_opens(tmp_path, served):
     page = served().page
     requests = []

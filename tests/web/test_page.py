@@ -277,7 +277,7 @@ def test_the_page_is_readable_on_phones_and_large_screens(tmp_path, served):
     page.get_by_text("10 runs").wait_for()
     assert page.evaluate("getComputedStyle(document.body).backgroundColor") == "rgb(20, 24, 29)"
     # The heading shows the folder, and pytest's own has hyphens at which a line can break.
-    page.locator("h1").evaluate("heading => heading.append('/a_long_folder'.repeat(8))")
+    page.locator("header .folder").evaluate("folder => folder.append('/a_long_folder'.repeat(8))")
     for width in (400, 3840):
         page.set_viewport_size({"width": width, "height": 900})
         assert page.evaluate("document.documentElement.scrollWidth") <= width

@@ -9,7 +9,7 @@ const MARKED = 12; // lines with at most so many points show each of them
 const NEAR = 30; // pixels between the pointer and the line that it selects
 const FAINT = 0.25;
 const LEAST = 8; // pixels to drag for zooming
-const [THIN, THICK] = [1.6, 3];
+const [THIN, THICK] = [2, 3.4];
 
 const paths = uPlot.paths.linear();
 

@@ -6,7 +6,7 @@ import {Figure, Searches} from "./job_figures.js";
 import {WrittenTable} from "./job_tables.js";
 import {State, nameOf} from "./jobs.js";
 import {server} from "./runs.js";
-import {html, isDark, useEffect, useMemo, useRef, useState} from "./view.js";
+import {html, isDark, useEffect, useMemo, useRef, useState, withCode} from "./view.js";
 
 const POLL = 500; // milliseconds
 const REST = 3; // building a report takes a core from the running job, so it is followed by a pause this many times as long
@@ -92,7 +92,7 @@ function Report({report, path}) {
   const folded = figures.slice(1).filter((figure) => figure.kind === "curves" && figure.charts.length > 2);
   return html`
     <p class="verdict">${report.verdict}</p>
-    ${report.cautions.map((text) => html`<p class="caution">${text}</p>`)}
+    ${report.cautions.map((text) => html`<p class="caution">${withCode(text)}</p>`)}
     <div class="results">
       ${report.table && html`<${WrittenTable} table=${report.table} path=${path} />`}
       ${figures.filter((figure) => !folded.includes(figure)).map((figure) => html`<${Figure} figure=${figure} />`)}
@@ -100,7 +100,7 @@ function Report({report, path}) {
     </div>
     ${searches.length > 0 && html`<${Searches} searches=${searches} />`}
     ${report.notes.length + report.details.length + folded.length > 0 && html`<h3>Details</h3>`}
-    ${report.notes.map((text) => html`<p>${text}</p>`)}
+    ${report.notes.map((text) => html`<p>${withCode(text)}</p>`)}
     ${report.details.map((table) => html`
       <details><summary>${table.title}</summary><${WrittenTable} table=${{...table, title: ""}} path=${path} /></details>
     `)}

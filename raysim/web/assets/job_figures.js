@@ -2,7 +2,7 @@
 
 import {show, view} from "./address.js";
 import {Card, Legend} from "./card.js";
-import {DASHES, lookOf} from "./lines.js";
+import {DASHES, dashesOf, lookOf} from "./lines.js";
 import {html, useMemo, useState} from "./view.js";
 
 /** Panels with one legend; `children` replace the title. */
@@ -62,7 +62,7 @@ function curveOf({label, xs, ys, low, high, style, colour}, {x, y}, {kind}) {
   return {
     id: label,
     name: label,
-    ...lookOf(colour, kind === "search" || kind === "sweep" ? undefined : colour), // so that coinciding curves both show
+    ...lookOf(colour, kind === "search" || kind === "sweep" ? undefined : dashesOf(colour)),
     ...(style === "dashed" && {dash: DASHES[1]}),
     scatter: style === "points" || style === "chosen",
     trials: kind === "search" || kind === "sweep",

@@ -8,7 +8,10 @@ import {mean} from "./numbers.js";
 const COLOURS = [
   "#3f90da", "#ffa90e", "#bd1f01", "#009e73", "#832db6", "#a96b59", "#e76300", "#b9ac70", "#717581", "#92dadd",
 ];
-export const DASHES = [[], [8, 4], [2, 3], [10, 3, 2, 3], [4, 7], [6, 2, 2, 2, 2, 2]]; // for the 60 lines that a chart may have
+export const DASHES = [[], [7, 6], [2, 3], [10, 3, 2, 3], [4, 7], [6, 2, 2, 2, 2, 2]]; // for the 60 lines that a chart may have
+
+/** The number of a line's dashes. It differs from its neighbours', so that coinciding lines both show. */
+export const dashesOf = (line) => (line % COLOURS.length) + Math.floor(line / COLOURS.length);
 
 /** A style by the numbers of its colour and its dashes. By default, the dashes change when the colours repeat. */
 export function lookOf(colour, dash = Math.floor(colour / COLOURS.length)) {
@@ -33,7 +36,7 @@ export function marks(lines, colour, dash) {
   const looks = new Map();
   lines.forEach((line, i) => {
     const c = ofColour ? ofColour(line) : i;
-    const d = ofDash ? ofDash(line) : ofColour ? 0 : Math.floor(i / COLOURS.length);
+    const d = ofDash ? ofDash(line) : ofColour ? 0 : dashesOf(i);
     const look = lookOf(c, d);
     for (const run of line.runs) looks.set(run.path, look);
   });

@@ -109,10 +109,11 @@ function Head() {
   `;
   return html`
     <header>
-      <h1>raysim <span class="quiet">· folder ${server.root}</span></h1>
+      <h1>raysim</h1>
       <nav aria-label="pages">
         ${tab("runs", "runs")} ${!server.report && tab("start", "new run")} ${server.cluster && tab("cluster", "cluster")}
       </nav>
+      <span class="quiet folder">folder: ${server.root}</span>
       ${!server.connected && html`<span class="wrong" role="status">The server does not answer. The data may be out of date.</span>`}
       ${server.trouble && html`<span class="wrong" role="status">${server.trouble}</span>`}
       <button class="theme" onClick=${() => setTheme(isDark() ? "light" : "dark")}>${isDark() ? "light" : "dark"}</button>

@@ -24,6 +24,9 @@ export function isDark() {
   return theme ? theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
 }
 
+/** A sentence of raysim's, with what stands between backticks set as code. */
+export const withCode = (text) => text.split(/`([^`]+)`/).map((piece, i) => (i % 2 ? html`<code>${piece}</code>` : piece));
+
 /** Text with a button that copies it. */
 export function Copied({title, text}) {
   const [done, setDone] = useState(false);
