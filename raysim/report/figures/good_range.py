@@ -19,7 +19,8 @@ IN_COLOURS, ON_AN_AXIS = 4.0, 6.0
 _GAP = 10.0  # a value this many times as far from the best as all better ones ends the range
 _NEAR = 0.01  # values within this share of the best one are never left out
 _ALIKE = 1e-5  # relative differences below this may come from rounding
-_FEW = 8  # the median of so few values says little about which of them are bad
+_BEYOND = "0.1"  # colour of bad values beyond the range
+_FEW = 12  # the median of so few values says little about which of them are bad
 _ORDINARY = 0.5  # of few values, colours show all that are within this share of the best one
 
 
@@ -85,14 +86,15 @@ class GoodRange:
         return self.low <= value <= self.high
 
     def colours(self) -> dict[str, Any]:
-        """Return ``cmap`` and ``norm`` for matplotlib: bright is good, or large if that is not known.
-
-        Values beyond the range have the colour of its end. A colour of their own would look like divergence.
-        """
+        """Return ``cmap`` and ``norm`` for matplotlib: bright is good, or large if that is not known."""
         from matplotlib import colormaps
         from matplotlib.colors import LogNorm, Normalize
 
         shades = colormaps["viridis_r" if self.mode == "min" else "viridis"]
+        if self.below:
+            shades = shades.with_extremes(under=_BEYOND)
+        if self.above:
+            shades = shades.with_extremes(over=_BEYOND if self.mode else "#fffbd0")
         low, high = self.low, self.high
         if low == high:  # matplotlib would give all values one colour, also those beyond
             room = 0.1 * abs(low) or 0.1

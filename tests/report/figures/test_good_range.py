@@ -40,13 +40,6 @@ def test_the_range(values, mode, expected):
     assert (found.below, found.above) == (finite.min() < found.low, finite.max() > found.high)
 
 
-@pytest.mark.parametrize(("values", "mode"), [([*GOOD, 2.3], "min"), ([96, 95, 93, 92, 10], "max")])
-def test_a_value_beyond_the_range_has_the_colour_of_its_end(values, mode):
-    colours = GoodRange.of(values, mode).colours()
-    worst, beyond = colours["cmap"](colours["norm"](values[-2:]))
-    assert beyond.tolist() == worst.tolist()
-
-
 def test_a_cap_leaves_out_any_number_of_values_but_not_all():
     values = [0.3, 1e5, 1e10, 1e15, 1e20]
     assert GoodRange.of(values, "min", cap=4.6).high == 0.3
