@@ -1,7 +1,7 @@
 """Ten thousand clients train on one machine, with the same result on any number of actors.
 
 This is raysim's own claim, not a paper's. A thousand of the clients train a small network on digits in each round.
-Five rounds are repeated on two Ray actors. See [Speed](speed.md) for how fast such runs are.
+Five rounds are repeated on two Ray actors. See [Speed](../../docs/speed.md) for how fast such runs are.
 """
 
 import functools

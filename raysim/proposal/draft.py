@@ -145,7 +145,7 @@ class Draft:
             *(f"  {command('run', name)} {change}   {what}" for change, what in self.training.changes),
             f"  {command('plot', '--partition', name)}   see what each client holds",
             "  raysim describe   list the rules, partitions and other components",
-            "  Which of them fit which task: docs/where_to_begin.md in raysim's repository",
+            "  Which of them fit which task: docs/methods.md in raysim's repository",
         ]
         head = [*self.report(), f"Run it: {command('run', name)}"]
         return "\n\n".join([_comment(head), *blocks, _comment(after)]) + "\n"

@@ -6,7 +6,7 @@
 #   raysim plot --partition examples/quickstart.yaml                         plot each client's digits
 #   raysim compare runs/quickstart-1 runs/quickstart-2                       overlay two runs
 #
-# `raysim describe` lists all parts; `raysim describe Dirichlet` explains one with all its fields.
+# `raysim describe` lists all components; `raysim describe Dirichlet` explains one with all its fields.
 
 data:
   name: Digits        # real 8x8 images that come with scikit-learn: nothing to download

@@ -72,6 +72,16 @@ class Grid:
         product = itertools.product(*(self.axes.values() or [self.conditions]))
         return dict(zip(self.conditions, product, strict=True))
 
+    def titles(self) -> dict[str, tuple[str, ...]]:
+        """Return ``levels`` for the titles of panels: a level that begins with a number follows its axis's name."""
+        return {
+            condition: tuple(
+                f"{axis} {level}" if axis and level[:1].isdigit() else level
+                for axis, level in zip(self.axes or [""], levels, strict=True)
+            )
+            for condition, levels in self.levels().items()
+        }
+
 
 def read_conditions(
     written: Any, variants: Collection[str], seeds: int

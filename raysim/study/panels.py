@@ -51,11 +51,12 @@ def draw_grid(grid: Grid, drawings: Sequence[Drawing], title: str | None = None,
     lines = {}
     for block, draw in enumerate(drawings):
         panels = [figure.add_subplot(places[block * rows * columns + i]) for i in range(len(grid.conditions))]
-        for panel, (condition, levels) in zip(panels, grid.levels().items(), strict=True):
+        for panel, (condition, levels) in zip(panels, grid.titles().items(), strict=True):
             draw(panel, condition)
             if condition:
                 panel.set_title("", loc="right")  # there is no room for both
-                parts = [condition] if len(condition) <= 24 else levels
+                line = ", ".join(levels)
+                parts = [line] if len(line) <= 24 else levels
                 panel.set_title("\n".join(map(plots.typeset, parts)), fontsize="medium")
             handles, labels = panel.get_legend_handles_labels()
             lines |= dict(zip(labels, handles, strict=True))

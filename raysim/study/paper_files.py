@@ -72,7 +72,8 @@ def write_paper(
 ) -> list[Path]:
     """Write all files, or none if one would replace a file of the user's; see ``Study.write``."""
     tables = dict(_list_tables(study, settings))
-    width = width or (COLUMN if count_columns(study.layout) <= 2 else PAGE)
+    is_small = len(study.layout.conditions) <= 4 and count_columns(study.layout) <= 2
+    width = width or (COLUMN if is_small else PAGE)
     document = [_PREAMBLE]
     texts = _in_both_formats(
         "protocol", "\n\n".join(map(to_latex, protocol)), "\n\n".join(map(to_markdown, protocol))
@@ -85,8 +86,6 @@ def write_paper(
     with plots.style_for_width(width):
         further = [(name, name, figure) for name, figure in draw_further().items()]
         for name, caption, figure in [*_draw_panels(study, options), *further]:
-            if name == "tuning":
-                figure.suptitle("").set_in_layout(False)
             pdf = io.BytesIO()
             metadata = {"Creator": SIGN, "CreationDate": None}
             plots.fit_width(figure, width).savefig(pdf, format="pdf", metadata=metadata)

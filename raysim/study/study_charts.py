@@ -28,12 +28,12 @@ def chart_curves(
     if against == BANDWIDTH:
         metric = "sim_seconds"
     charts = []
-    for condition in grid.conditions[:MOST]:
-        shown = grid.under(condition, runs)
+    for condition, levels in list(grid.titles().items())[:MOST]:
+        shown, heading = grid.under(condition, runs), ", ".join(levels)
         if shown and target and against == BANDWIDTH:
-            charts.append(_chart_times(condition, shown, order, target))
+            charts.append(_chart_times(heading, shown, order, target))
         elif shown:
-            charts.append(_chart_means(condition, shown, order, metric, against))
+            charts.append(_chart_means(heading, shown, order, metric, against))
     title = f"{label(metric)} against {label(against)}"
     return ChartGroup("curves", title, tuple(charts), band_caption(runs), count_columns(grid))
 

@@ -126,5 +126,7 @@ def test_without_data_the_command_writes_the_quick_start(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     example = Path(__file__).parents[2] / "examples/quickstart.yaml"
     assert "raysim run quickstart.yaml" in CliRunner().invoke(app, ["new"]).output
-    assert Path("quickstart.yaml").read_text().partition("\n")[2] == example.read_text().replace("examples/", "")
+    assert Path("quickstart.yaml").read_text().partition("\n")[2] == example.read_text().replace(
+        "examples/", ""
+    )
     assert "exists" in str(CliRunner().invoke(app, ["new"]).exception)

@@ -1,4 +1,4 @@
-"""The methods of examples/custom_rules/personal_methods.py equal plain PyTorch loops, and have at most 30 lines each."""
+"""The methods of examples/custom_rules/personal_methods.py equal plain PyTorch loops, in at most 30 lines each."""
 
 import copy
 import importlib.util

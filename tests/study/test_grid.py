@@ -74,7 +74,8 @@ def test_mistakes_are_named_before_any_run(block, said):
 def test_ablations_and_sensitivity_start_from_each_conditions_chosen_values(tmp_path):
     block = (
         f"conditions: {{one: {{over: {{{LR}: [0.2, 0.3]}}}}, two: {{cohort: 2, over: {{{LR}: [0.02, 0.03]}}}}}}, "
-        "tune: {search: random}, budget: {client_updates: 8}, ablations: {of: a, variants: {long: {local.steps: 7}}}, "
+        "seeds: 1, tune: {search: random}, budget: {client_updates: 8}, "
+        "ablations: {of: a, variants: {long: {local.steps: 7}}}, "
         f"sensitivity: {{of: a, over: {{{LR}: [0.001]}}}}"
     )
     found = study(block, "{a: }").run(tmp_path)
@@ -154,7 +155,9 @@ def test_panels_follow_the_axes_keep_each_look_and_show_where_methods_differ():
     rising = lambda end: [run([0.1, *np.linspace(0.85, end, 8)], "accuracy")]
     runs = {label: rising(0.9 if variant == "a" else 0.95) for label, _, variant in list(grid.cells())[1:]}
     figure = summary.figure(runs, [("accuracy", "round")], grid=grid)
-    assert [panel.get_title() for panel in figure.axes] == list(grid.conditions)
+    assert [panel.get_title() for panel in figure.axes] == [
+        c.replace(", ", ", size ") for c in grid.conditions
+    ]
     assert figure.axes[0].get_gridspec().get_geometry() == (2, 2)
     lines = [line for panel in figure.axes for line in panel.lines]
     assert len({(line.get_label(), line.get_color(), line.get_linestyle()) for line in lines}) == 2

@@ -5,7 +5,8 @@ other way: each node adds some slices of all nodes' sums, and sends these totals
 carries about one vector each way, however many nodes there are. Nodes with a single actor also send each other the
 rows of clients here.
 
-For n nodes these are n² messages. Ray's object store takes too long for each (see docs/speed.md). Only numbers travel
+For n nodes these are n² messages. Ray's object store takes too long for each (see
+docs/reference/details/speed.md). Only numbers travel
 here. Addresses, shapes and everything that is pickled go through Ray, which has the access token.
 """
 

@@ -184,11 +184,9 @@ def test_two_rounds_at_the_scale_of_a_paper(tmp_path):
         x_test=noise[40:],
         y_test=labels[40:],
     )
-    file = Path(__file__).parents[3] / paper_files.FOLDER / "grad_align.py"
+    file = Path(__file__).parents[3] / paper_files.FOLDER / "leader.py"
     found = paper_files.read(file).experiments(Size("full", tmp_path))
-    table = (
-        found["FedGA"].replaced({"partition.clients": 10, "rounds": 2, "evaluate_every": 1}).run(None).metrics
-    )
+    table = found["LSGD"].replaced({"rounds": 2, "evaluate_every": 1}).run(None).metrics
     assert np.isfinite(table["loss"]).all()
 
 
