@@ -53,7 +53,7 @@ def watch(cloud: str, address: str, service: str) -> None:
     """Wait for the notice, and then mark this machine's node as draining."""
     import ray  # now, since the notice is short
 
-    from raysim.runtime.cluster import ray_internals
+    from raysim._actors.cluster import ray_internals
 
     while not is_reclaimed(cloud, service):
         time.sleep(SECONDS)

@@ -22,9 +22,11 @@ import sys
 from importlib.metadata import version
 from typing import TYPE_CHECKING, Any
 
-from raysim import old_names, vision
-from raysim.core.common import name_hints
-from raysim.core.machine import portable
+from raysim import old_names
+from raysim._core import torchvision_import as vision
+from raysim._core.common import name_hints
+from raysim._core.legacy import module_finder
+from raysim._core.machine import portable_kernels as portable
 
 if TYPE_CHECKING:
     from raysim import (
@@ -48,13 +50,14 @@ if TYPE_CHECKING:
         topologies,
         tuning as tuning,
     )
-    from raysim.checking import check as check
-    from raysim.clock.devices import Devices
-    from raysim.core.interfaces import DataError
-    from raysim.core.local import Local
-    from raysim.core.placement import Placement
-    from raysim.core.plugin import ConfigError
-    from raysim.core.warning_categories import (
+    from raysim._clients.execution import Execution
+    from raysim._clients.worker import ClientError
+    from raysim._coordinator.launch import resume, run
+    from raysim._core.interfaces import DataError
+    from raysim._core.local_training import Local
+    from raysim._core.placement import Placement
+    from raysim._core.plugin import ConfigError
+    from raysim._core.warning_categories import (
         DataWarning,
         InfrastructureWarning,
         PerformanceWarning,
@@ -65,21 +68,20 @@ if TYPE_CHECKING:
         TrainingWarning,
         UnusedFieldWarning,
     )
+    from raysim._exchange.clock.devices import Devices
+    from raysim._exchange.evaluation.evaluation import Evaluation
+    from raysim._exchange.evaluation.test_set import TestSet
+    from raysim._experiment.result import Result
+    from raysim._experiment.simulation import Simulation
+    from raysim._experiment.stopping import Stop
+    from raysim._jobs.study.study import Study
+    from raysim._report import events
+    from raysim._tools.check import check as check
+    from raysim._tools.job_folder import read_report as read_report
+    from raysim._tools.web.page_server import serve
     from raysim.data import augmentations, partitions
     from raysim.data.public import Public
-    from raysim.engine.execution import Execution
-    from raysim.engine.host import ClientError
-    from raysim.evaluation.evaluation import Evaluation
-    from raysim.evaluation.test_set import TestSet
-    from raysim.job_folder import read_report as read_report
     from raysim.optimizers import schedules
-    from raysim.report import events
-    from raysim.result import Result
-    from raysim.runtime.launch import resume, run
-    from raysim.simulation import Simulation
-    from raysim.stopping import Stop
-    from raysim.study.study import Study
-    from raysim.web.page_server import serve
 
 if sys.platform == "win32":  # runs need its file locks, signals and sockets
     raise ImportError(
@@ -87,7 +89,8 @@ if sys.platform == "win32":  # runs need its file locks, signals and sockets
     )
 
 portable.choose_kernels()
-old_names.install()
+module_finder.install()
+old_names.show_warnings()
 vision.make_importable()
 
 __all__ = [
@@ -142,30 +145,30 @@ __all__ = [
 # ``from raysim import *`` must not hide a user's own modules and functions of these names.
 _UNLISTED = ("check", "parts", "read_report", "selection", "tuning")
 _HOMES = {
-    "ClientError": "raysim.engine.host",
-    "ConfigError": "raysim.core.plugin",
-    "DataError": "raysim.core.interfaces",
-    "Devices": "raysim.clock.devices",
-    "Evaluation": "raysim.evaluation.evaluation",
-    "Execution": "raysim.engine.execution",
-    "Local": "raysim.core.local",
-    "Placement": "raysim.core.placement",
-    "Result": "raysim.result",
-    "Simulation": "raysim.simulation",
-    "Stop": "raysim.stopping",
-    "Study": "raysim.study.study",
+    "ClientError": "raysim._clients.worker",
+    "ConfigError": "raysim._core.plugin",
+    "DataError": "raysim._core.interfaces",
+    "Devices": "raysim._exchange.clock.devices",
+    "Evaluation": "raysim._exchange.evaluation.evaluation",
+    "Execution": "raysim._clients.execution",
+    "Local": "raysim._core.local_training",
+    "Placement": "raysim._core.placement",
+    "Result": "raysim._experiment.result",
+    "Simulation": "raysim._experiment.simulation",
+    "Stop": "raysim._experiment.stopping",
+    "Study": "raysim._jobs.study.study",
     "Public": "raysim.data.public",
-    "TestSet": "raysim.evaluation.test_set",
-    "check": "raysim.checking",
-    "read_report": "raysim.job_folder",
-    "resume": "raysim.runtime.launch",
-    "run": "raysim.runtime.launch",
-    "serve": "raysim.web.page_server",
-    **{name: "raysim.core.warning_categories" for name in __all__ if name.endswith("Warning")},
+    "TestSet": "raysim._exchange.evaluation.test_set",
+    "check": "raysim._tools.check",
+    "read_report": "raysim._tools.job_folder",
+    "resume": "raysim._coordinator.launch",
+    "run": "raysim._coordinator.launch",
+    "serve": "raysim._tools.web.page_server",
+    **{name: "raysim._core.warning_categories" for name in __all__ if name.endswith("Warning")},
 }
 _MOVED = {
     "augmentations": "raysim.data.augmentations",
-    "events": "raysim.report.events",
+    "events": "raysim._report.events",
     "partitions": "raysim.data.partitions",
     "schedules": "raysim.optimizers.schedules",
 }
@@ -176,7 +179,7 @@ def __getattr__(name: str) -> Any:
     if name == "__version__":
         return version("raysim")
     if name not in __all__ and name not in _UNLISTED:
-        name_hints.refuse_export(__name__, name)
+        return module_finder.submodule(__name__, name) or name_hints.refuse_export(__name__, name)
     if name in _HOMES:
         value = getattr(importlib.import_module(_HOMES[name]), name)
     else:

@@ -1,6 +1,6 @@
 """``python -m raysim``."""
 
-from raysim.cli import main
+from raysim._tools.cli import main
 
 if __name__ == "__main__":
     main()

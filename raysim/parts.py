@@ -9,21 +9,23 @@
 Suffixes name the axes of a tensor: C clients, P parameters, B examples of a batch, N all clients of the experiment.
 """
 
-from raysim.channel.arrivals import Arrivals
-from raysim.channel.at_server.ring_sums import Encoded
-from raysim.channel.at_server.server_model import ServerModel
-from raysim.channel.between_clients import compress
-from raysim.channel.channel import Message
-from raysim.channel.clients import Clients
-from raysim.channel.encoding import Code, Field
-from raysim.channel.over_senders import OverSenders
-from raysim.channel.sender import Hostile, Sender
-from raysim.channel.server_context import ServerContext
-from raysim.channel.transforms import Attack, Compressor, Privacy, Transform
-from raysim.clock.kinds import NEVER, SECOND, Availability, Distribution, Seconds, Waiting
-from raysim.core import streams
-from raysim.core.common.norms import directions, norms
-from raysim.core.interfaces import (
+from raysim._clients.broadcast_table import Table
+from raysim._clients.client_kinds import Kinds
+from raysim._clients.client_state import ClientState
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.client_view import Net
+from raysim._clients.public_examples import PublicExamples
+from raysim._clients.regularisers import Pull, Term, correction, proximal
+from raysim._clients.round_plan import Shards
+from raysim._clients.rows.neighbours import Neighbours
+from raysim._clients.rule_loss import Each, Frozen, RuleLoss, loss
+from raysim._clients.user_training.client_context import Client
+from raysim._core import streams
+from raysim._core.by_client_name import ClientNames
+from raysim._core.client_kinds import Kind, ModelWithKinds, Width
+from raysim._core.common.norms import directions, norms
+from raysim._core.interfaces import (
     Aggregator,
     Data,
     Dataset,
@@ -34,10 +36,8 @@ from raysim.core.interfaces import (
     RuleTraits,
     Topology,
 )
-from raysim.core.kinds import Kind, ModelWithKinds, Width
-from raysim.core.local import Local
-from raysim.core.named import ClientNames
-from raysim.core.optimizer import (
+from raysim._core.local_training import Local
+from raysim._core.optimizer import (
     Accumulation,
     Coefficient,
     Objective,
@@ -48,7 +48,7 @@ from raysim.core.optimizer import (
     StepLoss,
     Velocity,
 )
-from raysim.core.plugin import (
+from raysim._core.plugin import (
     BelowOne,
     ConfigError,
     Count,
@@ -62,25 +62,25 @@ from raysim.core.plugin import (
     Schedule,
     at_round,
 )
-from raysim.core.server import Deferred, Server, ServerState
+from raysim._core.server import Deferred, Server, ServerState
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded
+from raysim._exchange.channel.at_server.server_model import ServerModel
+from raysim._exchange.channel.between_clients import compress
+from raysim._exchange.channel.channel import Message
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.encoding import Code, Field
+from raysim._exchange.channel.sender import Hostile, Sender
+from raysim._exchange.channel.server_context import ServerContext
+from raysim._exchange.channel.sparse_mean import OverSenders
+from raysim._exchange.channel.transforms import Attack, Compressor, Privacy, Transform
+from raysim._exchange.clock.base_classes import NEVER, SECOND, Availability, Distribution, Seconds, Waiting
+from raysim._exchange.evaluation.metric import Metric
+from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.rule import Kept, Rule
 from raysim.data.augmentations.augmentation import Augmentation, Levels
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain
-from raysim.engine.client_state import ClientState
-from raysim.engine.cohort import Cohort
-from raysim.engine.kinds import Kinds
-from raysim.engine.own.client import Client
-from raysim.engine.public_examples import PublicExamples
-from raysim.engine.round_plan import Shards
-from raysim.engine.rows.neighbours import Neighbours
-from raysim.engine.rule_loss import Each, Frozen, RuleLoss, loss
-from raysim.engine.table import Table
-from raysim.engine.terms import Pull, Term, correction, proximal
-from raysim.evaluation.metric import Metric
-from raysim.evaluation.probe import Probe
 from raysim.loggers.logger import Logger, LoggerRun, RunInfo
-from raysim.network.batch import Batch
-from raysim.network.view import Net
-from raysim.rule import Kept, Rule
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.averaging import local_update
 from raysim.selection.pool import Pool

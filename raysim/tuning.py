@@ -9,45 +9,48 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from raysim.files.installed import tuning_folder
+from raysim._core.files.install_paths import tuning_folder
+from raysim._core.legacy import module_finder
 
 __all__ = ["Regimes", "Sweep", "VariantSweep", "sweep"]
 __path__ = [str(tuning_folder())]
 
 if TYPE_CHECKING:  # type checkers know the files by their folder only
-    from tuning import (  # noqa: F401
-        definition,
-        expected_work,
-        folder_reports,
-        run_cache,
-        spaces,
-        sweep_block,
-        sweep_folder,
-        sweep_outline,
-    )
-    from tuning.earlier import released_fields  # noqa: F401
-    from tuning.population import agreement, divisible, stack_runs  # noqa: F401
+    from tuning.legacy import released_fields  # noqa: F401
+    from tuning.ray_tune.adaptive_searcher import AdaptiveSearcher as AdaptiveSearcher
     from tuning.regimes import Regimes, regimes_config  # noqa: F401
-    from tuning.results import figures, table, verdict  # noqa: F401
+    from tuning.results import figures, folder_reports, table, verdict  # noqa: F401
+    from tuning.search import spaces  # noqa: F401
+    from tuning.storage import run_cache, run_records, sweep_folder, sweep_outline  # noqa: F401
     from tuning.sweep import Sweep, sweep, sweep_in
-    from tuning.tune.adaptive_searcher import AdaptiveSearcher as AdaptiveSearcher
+    from tuning.sweeps import definition, expected_work, sweep_config  # noqa: F401
     from tuning.variants import for_study, variant_sweep  # noqa: F401
     from tuning.variants.variant_sweep import VariantSweep
+    from tuning.vectorised import single_run_check, splittable_stacks, stack_runs  # noqa: F401
 else:
     Regimes = import_module(".regimes", __name__).Regimes
     Sweep = import_module(".sweep", __name__).Sweep
     VariantSweep = import_module(".variants.variant_sweep", __name__).VariantSweep
     sweep_in = import_module(".sweep", __name__).sweep_in
     sweep = import_module(".sweep", __name__).sweep
-    _FOLDERS = {"released_fields": "earlier", "for_study": "variants", "variant_sweep": "variants"}
-    _FOLDERS |= {"regimes_config": "regimes"}
-    _FOLDERS |= dict.fromkeys(("figures", "table", "verdict"), "results")
-    _FOLDERS |= dict.fromkeys(("agreement", "divisible", "stack_runs"), "population")
+    _MODULES = {
+        "legacy": ("released_fields",),
+        "regimes": ("regimes_config",),
+        "results": ("figures", "folder_reports", "table", "verdict"),
+        "search": ("spaces",),
+        "storage": ("run_cache", "run_records", "sweep_folder", "sweep_outline"),
+        "sweeps": ("definition", "expected_work", "sweep_config"),
+        "variants": ("for_study", "variant_sweep"),
+        "vectorised": ("single_run_check", "splittable_stacks", "stack_runs"),
+    }
 
     def __getattr__(name: str) -> object:
         """Import the modules above that are in sub-folders; type checkers cannot follow those under this name."""
         if name == "AdaptiveSearcher":  # imports Ray, so it is left out of __all__
-            return import_module(".tune.adaptive_searcher", __name__).AdaptiveSearcher
-        if name not in _FOLDERS:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return import_module(f".{_FOLDERS[name]}.{name}", __name__)
+            return import_module(".ray_tune.adaptive_searcher", __name__).AdaptiveSearcher
+        for folder, modules in _MODULES.items():
+            if name in modules:
+                return import_module(f".{folder}.{name}", __name__)
+        if moved := module_finder.submodule(__name__, name):
+            return moved
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -30,7 +30,7 @@ os.environ.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # Matplotl
 os.environ |= {
     "HOME": str(_HOME / "home"),
     "PYTHONPATH": os.pathsep.join(
-        [str(Path(__file__).with_name("site")), *filter(None, [os.getenv("PYTHONPATH")])]
+        [str(Path(__file__).parent / "support/site"), *filter(None, [os.getenv("PYTHONPATH")])]
     ),
     "RAY_AUTH_MODE": "token",
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # on Linux too, Ray then listens on loopback only
@@ -59,12 +59,12 @@ settings.register_profile("seeded", derandomize=True, deadline=None)
 settings.load_profile("seeded")
 
 
-pytest_plugins = ["tests.schedule.plugin", "tests.schedule.recording"]
+pytest_plugins = ["tests.support.schedule.plugin", "tests.support.schedule.recording"]
 collect_ignore = ["gpu"]  # unless it is named: see its conftest.py
 
 
 def pytest_configure(config):
-    """Many tests give all rules the same settings, of which a few rules warn, as ``tests/effects`` requires."""
+    """Many tests give all rules the same settings, of which a few rules warn, as ``field_effects`` requires."""
     for reason in (
         "GradAlign takes",
         "MajorityVote.lr sets the steps",
@@ -96,19 +96,19 @@ def no_figures():
 @pytest.fixture(scope="session", autouse=True)
 def no_workers_by_the_clock():
     """On a slow machine, a job would otherwise move to processes that lack the test's patches."""
-    with mock.patch("raysim.runtime.jobs.local_runner.monotonic", return_value=0.0):
+    with mock.patch("raysim._jobs.local_runner.monotonic", return_value=0.0):
         yield
 
 
 @pytest.fixture
 def earlier_patches_ignored():
     """The suite's own patches, such as the one that times imports, would keep every job in this process."""
-    from raysim.runtime.snapshot import guard
+    from raysim._actors.snapshot import side_effect_guard
 
-    members = guard._members_of_libraries
+    members = side_effect_guard._members_of_libraries
     known = {id(value): value for _, value in members() if callable(value)}
     later = lambda: ((name, value) for name, value in members() if id(value) not in known)
-    with mock.patch.object(guard, "_members_of_libraries", side_effect=later):
+    with mock.patch.object(side_effect_guard, "_members_of_libraries", side_effect=later):
         yield
 
 
@@ -169,7 +169,7 @@ def ray_session():
     """A local Ray with four logical CPUs and no GPU."""
     import ray
 
-    from tests.shared_ray import start_shared_ray
+    from tests.support.shared_ray import start_shared_ray
 
     start_shared_ray()
     yield
@@ -179,9 +179,9 @@ def ray_session():
 @pytest.fixture(scope="session", autouse=True)
 def allowed_leak():
     """Many tests test on their training data, and count warnings. Yields the share that users get no warning for."""
-    from raysim.data.common import repeated_rows
+    from raysim.data.common import duplicate_rows
 
-    share = repeated_rows._LITTLE
+    share = duplicate_rows._LITTLE
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(repeated_rows, "_LITTLE", 2.0)
+        patch.setattr(duplicate_rows, "_LITTLE", 2.0)
         yield share

@@ -17,17 +17,17 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from raysim.core.common.name_hints import hinted
-from raysim.core.plugin import ConfigError, shown
-from raysim.files.folder_names import expanded
-from raysim.simulation import Simulation
-from raysim.spec.sweep_overrides import read_tree
-from raysim.spec.yaml_text import read_text
+from raysim._core.common.name_hints import hinted
+from raysim._core.files.folder_names import expanded
+from raysim._core.plugin import ConfigError, shown
+from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.config.yaml_text import read_text
+from raysim._experiment.simulation import Simulation
 
-from .definition import SweepDefinition
 from .results.best import NoBest as NoBest
-from .single_sweep import ROOT as ROOT, Sweep as Sweep
-from .sweep_block import read_block
+from .sweeps.definition import SweepDefinition
+from .sweeps.single_sweep import ROOT as ROOT, Sweep as Sweep
+from .sweeps.sweep_config import read_block
 from .variants import definitions
 from .variants.variant_sweep import VariantSweep
 

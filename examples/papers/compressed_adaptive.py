@@ -21,7 +21,7 @@ from statistics import geometric_mean
 
 from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
 
-from raysim.report.view import View
+from raysim._report.plot_options import View
 
 STUDIES = Path(__file__).parent / "studies"
 ALONE, DISTRIBUTED = ("ResNet, 1 %", "DenseNet, 1 %"), ("four workers",)

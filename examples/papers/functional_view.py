@@ -17,8 +17,8 @@ from raysim.tuning.papers import Claim, Paper, curves
 from scipy.special import eval_legendre
 
 import raysim as rs
+from raysim._report import plots
 from raysim.parts import Data, Dataset, Partition, streams
-from raysim.report import plots
 
 LR = 8.0
 EIGENVALUES = {1: 1 / 12, 2: 0.0273, 4: 0.00228, 3: 0.0}  # in three dimensions, by degree

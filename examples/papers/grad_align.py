@@ -21,7 +21,7 @@ from pathlib import Path
 
 from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
 
-from raysim.report.view import View
+from raysim._report.plot_options import View
 
 STUDIES = Path(__file__).parent / "studies"
 LONGER = {rival: f"{rival}, twice the rounds" for rival in ("FedAvg", "FedProx")}

@@ -22,7 +22,7 @@ from pathlib import Path
 import numpy as np
 from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels, reached
 
-from raysim.report.view import View
+from raysim._report.plot_options import View
 
 STUDIES = Path(__file__).parent / "studies"
 RIVALS, TARGET = ("EASGD", "DOWNPOUR"), {"loss": 0.001}

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels, slope
 
-from raysim.report.view import View
+from raysim._report.plot_options import View
 
 WIDTHS, STEPS = ("narrow", "medium", "wide"), ("1 step", "4 steps", "16 steps")
 LARGEST = "wide, 16 steps"

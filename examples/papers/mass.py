@@ -17,7 +17,7 @@ from pathlib import Path
 
 from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels, reached
 
-from raysim.report.view import View
+from raysim._report.plot_options import View
 
 STUDIES = Path(__file__).parent / "studies"
 RIVALS, TARGET = ("SGD", "Nesterov", "Adam"), {"loss": 1e-8}

@@ -20,12 +20,12 @@ from statistics import geometric_mean
 
 import numpy as np
 from raysim.tuning.papers import Claim, Paper, Size, StudyFile, slope
-from raysim.tuning.regimes.fits import fit
-from raysim.tuning.regimes.stepsize import Goal
+from raysim.tuning.regimes.critical_size_fits import fit
+from raysim.tuning.regimes.learning_rate_search import Goal
 from studies.recursion import Recursion
 
-from raysim.report import plots
-from raysim.report.notebook_figure import Figure
+from raysim._report import plots
+from raysim._report.notebook_figure import Figure
 
 STUDIES = Path(__file__).parent / "studies"
 ON_MNIST, METHODS = "MaSS on MNIST", ("SGD", "MaSS")

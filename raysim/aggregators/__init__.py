@@ -3,6 +3,8 @@
 To add one, write a file here and add its name below.
 """
 
+from raysim._core.common.name_hints import add_hints
+from raysim._core.interfaces import Aggregator
 from raysim.aggregators.bucketing import Bucketing
 from raysim.aggregators.bulyan import Bulyan
 from raysim.aggregators.clipping import CenteredClipping
@@ -11,8 +13,6 @@ from raysim.aggregators.krum import Krum
 from raysim.aggregators.mean import Mean
 from raysim.aggregators.median import Median
 from raysim.aggregators.trimmed import TrimmedMean
-from raysim.core.common.name_hints import add_hints
-from raysim.core.interfaces import Aggregator
 
 __all__ = [
     "Aggregator",

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from raysim.core import streams
-from raysim.core.interfaces import Aggregator
-from raysim.core.plugin import ConfigError, Count
+from raysim._core import streams
+from raysim._core.interfaces import Aggregator
+from raysim._core.plugin import ConfigError, Count
 
 
 @dataclass(frozen=True)

@@ -8,10 +8,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim._core.interfaces import Aggregator
+from raysim._core.plugin import ConfigError
 from raysim.aggregators.columns import Part, count, finite, sorted_columns
 from raysim.aggregators.krum import squares
-from raysim.core.interfaces import Aggregator
-from raysim.core.plugin import ConfigError
 
 
 @dataclass(frozen=True)

@@ -8,9 +8,9 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
+from raysim._core.interfaces import Aggregator
+from raysim._core.plugin import Count, Positive
 from raysim.aggregators.columns import distances, finite
-from raysim.core.interfaces import Aggregator
-from raysim.core.plugin import Count, Positive
 
 
 @dataclass(frozen=True)

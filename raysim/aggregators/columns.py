@@ -11,9 +11,9 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.core.common.norms import norms
-from raysim.core.machine.portable import square_root
-from raysim.core.plugin import CountOrZero
+from raysim._core.common.norms import norms
+from raysim._core.machine.portable_kernels import square_root
+from raysim._core.plugin import CountOrZero
 
 Part = Union[CountOrZero, Annotated[float, Field(ge=0, lt=0.5)]]  # noqa: UP007 (an alias, evaluated on 3.10)
 """A number or a share of rows."""

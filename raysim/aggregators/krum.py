@@ -8,9 +8,9 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
+from raysim._core.interfaces import Aggregator
+from raysim._core.plugin import ConfigError, Count
 from raysim.aggregators.columns import Part, count, finite, median, pieces
-from raysim.core.interfaces import Aggregator
-from raysim.core.plugin import ConfigError, Count
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.core.interfaces import Aggregator
+from raysim._core.interfaces import Aggregator
 
 
 @dataclass(frozen=True)

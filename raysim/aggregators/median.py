@@ -7,8 +7,8 @@ from typing import ClassVar
 
 from torch import Tensor
 
+from raysim._core.interfaces import Aggregator
 from raysim.aggregators.columns import median
-from raysim.core.interfaces import Aggregator
 
 
 @dataclass(frozen=True)

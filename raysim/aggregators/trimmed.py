@@ -8,9 +8,9 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
+from raysim._core.interfaces import Aggregator
+from raysim._core.plugin import ConfigError
 from raysim.aggregators.columns import Part, count, sorted_columns
-from raysim.core.interfaces import Aggregator
-from raysim.core.plugin import ConfigError
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,8 @@
 To add one, write a file here and add its name below.
 """
 
+from raysim._core.common.name_hints import add_hints
+from raysim._exchange.channel.transforms import Attack
 from raysim.attacks.alie import LittleIsEnough
 from raysim.attacks.backdoor import Backdoor
 from raysim.attacks.during import During
@@ -11,8 +13,6 @@ from raysim.attacks.ipm import InnerProduct
 from raysim.attacks.mimic import Mimic
 from raysim.attacks.noise import Noise
 from raysim.attacks.scale import Scale
-from raysim.channel.transforms import Attack
-from raysim.core.common.name_hints import add_hints
 
 __all__ = [
     "Attack",

@@ -8,9 +8,9 @@ from statistics import NormalDist
 
 from torch import Tensor
 
-from raysim.channel.sender import Hostile
-from raysim.channel.transforms import Attack
-from raysim.core.plugin import NonNegative
+from raysim._core.plugin import NonNegative
+from raysim._exchange.channel.sender import Hostile
+from raysim._exchange.channel.transforms import Attack
 
 
 @dataclass(frozen=True)

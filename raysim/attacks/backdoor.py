@@ -12,16 +12,16 @@ import torch
 from pydantic import BeforeValidator, Field
 from torch import Tensor
 
+from raysim._clients.datasets.file_array import FileArray, LazyArray
+from raysim._clients.round_plan import Shards
+from raysim._core import streams
+from raysim._core.interfaces import Dataset, NamedSet
+from raysim._core.plugin import ConfigError, Count, CountOrZero, Probability
+from raysim._exchange.channel.sender import Hostile, Sender
+from raysim._exchange.channel.transforms import Attack
+from raysim._exchange.evaluation.class_names import class_numbers, has_classes
 from raysim.attacks.poisoning import changed_at, hostile_examples
 from raysim.attacks.trigger import trigger_for
-from raysim.channel.sender import Hostile, Sender
-from raysim.channel.transforms import Attack
-from raysim.core import streams
-from raysim.core.interfaces import Dataset, NamedSet
-from raysim.core.plugin import ConfigError, Count, CountOrZero, Probability
-from raysim.engine.examples.file_array import FileArray, LazyArray
-from raysim.engine.round_plan import Shards
-from raysim.evaluation.class_names import class_numbers, has_classes
 
 COLUMN = "attack_success"
 Row = Annotated[

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.channel.sender import Sender
-from raysim.channel.server_context import ServerContext
-from raysim.channel.transforms import ALL_ROUNDS, Attack, poisons
-from raysim.core.interfaces import Dataset, RuleTraits
-from raysim.core.plugin import ConfigError, Count
-from raysim.core.traits import trait
-from raysim.engine.round_plan import Shards
-from raysim.experiment import Experiment
-from raysim.selection.fitting import is_uniform
+from raysim._clients.round_plan import Shards
+from raysim._core.interfaces import Dataset, RuleTraits
+from raysim._core.plugin import ConfigError, Count
+from raysim._core.traits import trait
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.server_context import ServerContext
+from raysim._exchange.channel.transforms import ALL_ROUNDS, Attack, poisons
+from raysim._exchange.experiment_protocol import Experiment
+from raysim.selection.compatibility_checks import is_uniform
 
 
 @dataclass(frozen=True)

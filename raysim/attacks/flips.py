@@ -10,12 +10,12 @@ from typing import ClassVar, Literal
 import numpy as np
 from torch import Tensor
 
+from raysim._clients.round_plan import Shards
+from raysim._core.interfaces import Dataset
+from raysim._core.plugin import ConfigError, CountOrZero, Positive
+from raysim._exchange.channel.sender import Hostile, Sender
+from raysim._exchange.channel.transforms import Attack
 from raysim.attacks.poisoning import hostile_examples
-from raysim.channel.sender import Hostile, Sender
-from raysim.channel.transforms import Attack
-from raysim.core.interfaces import Dataset
-from raysim.core.plugin import ConfigError, CountOrZero, Positive
-from raysim.engine.round_plan import Shards
 
 
 @dataclass(frozen=True)

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.channel.sender import Hostile
-from raysim.channel.transforms import Attack
-from raysim.core.plugin import Positive
+from raysim._core.plugin import Positive
+from raysim._exchange.channel.sender import Hostile
+from raysim._exchange.channel.transforms import Attack
 
 
 @dataclass(frozen=True)

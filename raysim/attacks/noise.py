@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.channel.sender import Hostile
-from raysim.channel.transforms import Attack
-from raysim.core import streams
-from raysim.core.plugin import NonNegative
+from raysim._core import streams
+from raysim._core.plugin import NonNegative
+from raysim._exchange.channel.sender import Hostile
+from raysim._exchange.channel.transforms import Attack
 
 
 @dataclass(frozen=True)

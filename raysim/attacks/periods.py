@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import numpy as np
 
-from raysim.channel.transforms import Transform, poisons, turning_rounds
-from raysim.core.common.unread import require_arrays
-from raysim.core.interfaces import Dataset
-from raysim.core.traits import trait
-from raysim.engine.machine import global_generators
-from raysim.engine.round_plan import Shards
+from raysim._clients.hardware import global_generators
+from raysim._clients.round_plan import Shards
+from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.interfaces import Dataset
+from raysim._core.traits import trait
+from raysim._exchange.channel.transforms import Transform, poisons, turning_rounds
 
 TRAINING = ("x_train", "y_train", "augment")
 

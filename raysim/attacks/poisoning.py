@@ -8,9 +8,9 @@ from typing import Any, TypeVar, cast
 
 import numpy as np
 
-from raysim.channel.sender import hostile_ids
-from raysim.engine.examples.file_array import AnyArray, Change, FileArray
-from raysim.engine.round_plan import Shards
+from raysim._clients.datasets.file_array import AnyArray, Change, FileArray
+from raysim._clients.round_plan import Shards
+from raysim._exchange.channel.sender import hostile_ids
 
 T = TypeVar("T")
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim.core.interfaces import Dataset
-from raysim.core.plugin import ConfigError
+from raysim._core.interfaces import Dataset
+from raysim._core.plugin import ConfigError
 
 SAMPLE = 1000  # training examples that give the darkest and brightest values
 SMALLEST = 8  # pixels along the side of a square image that is recognised in a flat row

@@ -3,7 +3,8 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim.channel.transforms import Compressor
+from raysim._core.common.name_hints import add_hints
+from raysim._exchange.channel.transforms import Compressor
 from raysim.compressors.bins import Bins
 from raysim.compressors.block_float import BlockFloat
 from raysim.compressors.by_layer import ByLayer
@@ -21,7 +22,6 @@ from raysim.compressors.stochastic_sign import StochasticSign
 from raysim.compressors.ternary import Ternary
 from raysim.compressors.tile_topk import TileTopK
 from raysim.compressors.topk import TopK
-from raysim.core.common.name_hints import add_hints
 
 __all__ = [
     "DCT",

@@ -10,15 +10,15 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim.channel.encoding import Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
+from raysim._core.common.norms import rescaled
+from raysim._core.machine import large_vectors
+from raysim._core.machine.portable_kernels import square_root
+from raysim._core.plugin import Positive
+from raysim._exchange.channel.encoding import Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
+from raysim.compressors.exact_topk import PIECE
 from raysim.compressors.layers import layer_widths
-from raysim.compressors.selection import PIECE
-from raysim.core.common.norms import rescaled
-from raysim.core.machine import vectors
-from raysim.core.machine.portable import square_root
-from raysim.core.plugin import Positive
 
 
 @dataclass(frozen=True)
@@ -63,7 +63,7 @@ class Bins(Compressor):
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Return the mean of each number's bin."""
         widths, bins_CP, means = layer_widths(sender.shapes), code["bins"].values, code["means"].values
-        rows_CP = vectors.empty(means, bins_CP.shape)
+        rows_CP = large_vectors.empty(means, bins_CP.shape)
         layers = rows_CP.split(widths, 1), bins_CP.split(widths, 1), means.split(1 << self.bits, 1)
         for layer_Cn, bins_Cn, mean_CB in zip(*layers, strict=True):
             for values, bins in zip(_pieces(layer_Cn), _pieces(bins_Cn), strict=True):

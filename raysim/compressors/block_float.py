@@ -9,12 +9,12 @@ import torch
 from torch import Tensor
 from torch.nn.functional import pad
 
-from raysim.channel.encoding import Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import Count
+from raysim._exchange.channel.encoding import Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
 from raysim.compressors.layers import layer_widths
-from raysim.core.machine import vectors
-from raysim.core.plugin import Count
 
 MANTISSA = 23  # bits of a float32's mantissa
 BIAS = 127  # of its exponent
@@ -110,7 +110,7 @@ class BlockFloat(Compressor):
         sign = 1 << (small.bits - 1)
         floats_CP = code["floats"].values
         scales = code["scales"].values
-        rows_CP = vectors.empty(scales, floats_CP.shape)
+        rows_CP = large_vectors.empty(scales, floats_CP.shape)
         done = 0
         for layer_Cn, floats_Cn in _layers(sender, rows_CP, floats_CP):
             number_CBd = self._blocks(floats_Cn).to(torch.int32)

@@ -11,14 +11,14 @@ from typing import Literal, NamedTuple
 import torch
 from torch import Tensor
 
-from raysim.channel.abstaining import innermost
-from raysim.channel.encoding import FLOAT, Code, Field
-from raysim.channel.named_shapes import NamedShapes
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor, SideBySide, for_sums
+from raysim._core.plugin import ConfigError
+from raysim._core.traits import trait
+from raysim._exchange.channel.encoding import FLOAT, Code, Field
+from raysim._exchange.channel.named_shapes import NamedShapes
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.sign_abstention import innermost
+from raysim._exchange.channel.transforms import Compressor, SideBySide, for_sums
 from raysim.compressors.layers import layer_widths
-from raysim.core.plugin import ConfigError
-from raysim.core.traits import trait
 
 SHOWN = 12  # names in an error message
 

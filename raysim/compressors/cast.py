@@ -9,10 +9,10 @@ from typing import Literal
 import torch
 from torch import Tensor
 
-from raysim.channel.encoding import Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
-from raysim.core.warning_categories import TrainingWarning
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.channel.encoding import Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
 
 BITS = 16
 TYPES = {"bfloat16": torch.bfloat16, "float16": torch.float16}

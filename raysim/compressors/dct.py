@@ -9,12 +9,12 @@ from dataclasses import dataclass, replace
 import torch
 from torch import Tensor
 
-from raysim.channel.encoding import Code
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor, InBasis, for_sums
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import Count
+from raysim._exchange.channel.encoding import Code
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor, InBasis, for_sums
 from raysim.compressors.tiles import tiled
-from raysim.core.machine import vectors
-from raysim.core.plugin import Count
 
 ROUNDING = 2.0**-20
 
@@ -65,11 +65,11 @@ class DCT(InBasis):
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Compress the coefficients."""
-        return self.compressor.encode(self.turn(vectors.copy(rows_CP), sender.shapes), sender)
+        return self.compressor.encode(self.turn(large_vectors.copy(rows_CP), sender.shapes), sender)
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Decode the coefficients, and transform them back."""
-        return self.turn(vectors.copy(self.compressor.decode(code, sender)), sender.shapes, back=True)
+        return self.turn(large_vectors.copy(self.compressor.decode(code, sender)), sender.shapes, back=True)
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
         """Encode and decode in the memory of the rows."""

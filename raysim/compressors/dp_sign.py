@@ -9,12 +9,12 @@ from typing import Annotated, ClassVar
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim.channel.encoding import Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
+from raysim._core import streams
+from raysim._core.plugin import ConfigError, Positive
+from raysim._exchange.channel.encoding import Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
 from raysim.compressors.sign import signs_of
-from raysim.core import streams
-from raysim.core.plugin import ConfigError, Positive
 
 
 @dataclass(frozen=True)

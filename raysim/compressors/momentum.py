@@ -9,12 +9,12 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.encoding import Code
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor, contraction, for_sums
-from raysim.core.plugin import BelowOne
-from raysim.core.traits import trait
-from raysim.experiment import Experiment
+from raysim._core.plugin import BelowOne
+from raysim._core.traits import trait
+from raysim._exchange.channel.encoding import Code
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor, contraction, for_sums
+from raysim._exchange.experiment_protocol import Experiment
 
 
 @dataclass(frozen=True)

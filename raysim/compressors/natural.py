@@ -8,10 +8,10 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.encoding import Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
-from raysim.core import streams
+from raysim._core import streams
+from raysim._exchange.channel.encoding import Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
 
 MANTISSA = 23  # bits of a float32's mantissa, below eight bits of exponent and the sign
 INFINITE = 0xFF << MANTISSA

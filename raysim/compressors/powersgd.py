@@ -10,15 +10,15 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim.channel.encoding import Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
+from raysim._clients.hardware.memory_alignment import padded
+from raysim._core import streams
+from raysim._core.common.norms import rescaled
+from raysim._core.machine.portable_kernels import square_root
+from raysim._core.plugin import Count
+from raysim._exchange.channel.encoding import Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
 from raysim.compressors.layers import layer_widths
-from raysim.core import streams
-from raysim.core.common.norms import rescaled
-from raysim.core.machine.portable import square_root
-from raysim.core.plugin import Count
-from raysim.engine.machine.alignment import padded
 
 NOISE = 1e-5  # a smaller remainder of a direction, relative to its length, may be rounding
 

@@ -10,11 +10,11 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim.channel.encoding import FLOAT, Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
-from raysim.core import streams
-from raysim.core.plugin import Count
+from raysim._core import streams
+from raysim._core.plugin import Count
+from raysim._exchange.channel.encoding import FLOAT, Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
 
 
 @dataclass(frozen=True)

@@ -9,11 +9,11 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim.channel.encoding import FLOAT, Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
-from raysim.compressors.selection import chosen
-from raysim.core import streams
+from raysim._core import streams
+from raysim._exchange.channel.encoding import FLOAT, Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
+from raysim.compressors.exact_topk import chosen
 
 
 @dataclass(frozen=True)

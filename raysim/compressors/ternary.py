@@ -9,11 +9,11 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.encoding import FLOAT, Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
+from raysim._core import streams
+from raysim._exchange.channel.encoding import FLOAT, Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
 from raysim.compressors.layers import layer_widths
-from raysim.core import streams
 
 TRITS = 5  # in a byte: 3^5 = 243
 

@@ -9,14 +9,14 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim.channel.encoding import FLOAT, Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
-from raysim.compressors.selection import chosen, magnitude
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import ConfigError, Count
+from raysim._exchange.channel.encoding import FLOAT, Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
+from raysim.compressors.exact_topk import chosen, magnitude
 from raysim.compressors.tiles import Tiling, tiled, tiling
 from raysim.compressors.topk import kept, position_bits
-from raysim.core.machine import vectors
-from raysim.core.plugin import ConfigError, Count
 
 VALUES = "values."
 
@@ -102,7 +102,7 @@ class TileTopK(Compressor):
             else:
                 at = torch.arange(tiles.size, device=values_CK.device).repeat(C * tiles.number)
             positions.append(at.reshape(C, tiles.number, -1))
-        rows_CP = vectors.empty(values_CK, (C, sum(shape.numel() for shape in sender.shapes)))
+        rows_CP = large_vectors.empty(values_CK, (C, sum(shape.numel() for shape in sender.shapes)))
         return rows_CP.zero_().scatter_(1, self._columns(positions, sender), values_CK)
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:

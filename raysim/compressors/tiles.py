@@ -9,7 +9,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from raysim.compressors.selection import PIECE
+from raysim.compressors.exact_topk import PIECE
 
 
 class Tiling(NamedTuple):

@@ -10,12 +10,12 @@ import torch
 from pydantic import Field as Limits
 from torch import Tensor
 
-from raysim.channel.encoding import FLOAT, Code, Field
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
+from raysim._clients.rows.elementwise import set_to_zero
+from raysim._exchange.channel.encoding import FLOAT, Code, Field
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
+from raysim.compressors.exact_topk import chosen, magnitude
 from raysim.compressors.layers import layer_widths
-from raysim.compressors.selection import chosen, magnitude
-from raysim.engine.rows.elementwise import set_to_zero
 
 
 @dataclass(frozen=True)

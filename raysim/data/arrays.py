@@ -11,17 +11,17 @@ from typing import Annotated, Any
 
 import numpy as np
 
-from raysim.core.interfaces import Data, Dataset
-from raysim.core.losses import HIDDEN, CrossEntropy, GivenLoss, MarkedCrossEntropy, OwnLoss, SquaredError
-from raysim.core.named import names_of
-from raysim.core.plugin import ConfigError, Count, Opaque
-from raysim.core.warning_categories import DataWarning
+from raysim._clients.datasets.file_array import AnyArray
+from raysim._core.by_client_name import names_of
+from raysim._core.interfaces import Data, Dataset
+from raysim._core.losses import HIDDEN, CrossEntropy, GivenLoss, MarkedCrossEntropy, OwnLoss, SquaredError
+from raysim._core.plugin import ConfigError, Count, Opaque
+from raysim._core.warning_categories import DataWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.convert import as_float32, as_numbers, owners_with_names, warn_of_large_targets
-from raysim.data.common.several_inputs import Inputs, as_inputs, each, pack_inputs, require_same_names
+from raysim.data.common.multiple_inputs import Inputs, as_inputs, each, pack_inputs, require_same_names
 from raysim.data.pixels.images import channels_first, from_bytes
-from raysim.engine.examples.file_array import AnyArray
 
 # Without ``Arrays.classes``, integers count as amounts rather than labels
 MOST_TOKENS = 10_000_000  # if tokens exceed this,

@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.core import streams
+from raysim._core import streams
 
 PADDING = 4  # He et al., Deep Residual Learning for Image Recognition, 2016, section 4.2: https://arxiv.org/abs/1512.03385
 

@@ -11,15 +11,15 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raysim.core.interfaces import DataError
-from raysim.core.warning_categories import DataWarning
+from raysim._core.files.tables.name_matching import PART_WORDS, Part, words_in
+from raysim._core.interfaces import DataError
+from raysim._core.warning_categories import DataWarning
 from raysim.data.common.archives import array_sizes, arrays_in
+from raysim.data.common.duplicate_rows import find_pooled, hash_rows
 from raysim.data.common.examples import draw_test_examples, keep_every_label
-from raysim.data.common.repeated_rows import find_pooled, hash_rows
-from raysim.data.common.usage import LeftOut
+from raysim.data.common.unused_input_warning import LeftOut
 from raysim.data.tables.file_clients import client_names
 from raysim.data.tables.training_files import POOLED, held_out_files
-from raysim.files.tables.names import PART_WORDS, Part, words_in
 
 TEST_SHARE = 0.2
 _INPUTS = ("x", "features", "inputs", "images", "data", "arr0")

@@ -13,20 +13,20 @@ from typing import Literal
 
 import numpy as np
 
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.losses import CrossEntropy
-from raysim.core.plugin import ConfigError, Count
-from raysim.core.warning_categories import DataWarning
-from raysim.data.common.usage import LeftOut, held_out, record_usage
+from raysim._clients.datasets.file_array import CorpusArray
+from raysim._clients.datasets.lazy_permutation import ComputedOrder
+from raysim._clients.hardware import memory_estimate
+from raysim._core.files.file_paths import PathText, existing_files
+from raysim._core.files.folder_names import expanded
+from raysim._core.files.suffixes import add_suffix
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.losses import CrossEntropy
+from raysim._core.plugin import ConfigError, Count
+from raysim._core.warning_categories import DataWarning
+from raysim.data.common.unused_input_warning import LeftOut, held_out, record_usage
 from raysim.data.tokens import token_folder
 from raysim.data.tokens.token_files import TokenFile
 from raysim.data.tokens.token_indices import is_index, is_prefix
-from raysim.engine.examples.computed_order import ComputedOrder
-from raysim.engine.examples.file_array import CorpusArray
-from raysim.engine.machine import memory
-from raysim.files.file_paths import PathText, existing_files
-from raysim.files.folder_names import expanded
-from raysim.files.suffixes import add_suffix
 
 SUFFIXES = (".bin", ".npy")
 DATATROVE = ".ds"
@@ -91,7 +91,7 @@ class Corpus(Data):
         else:
             test, n = train, n - min(wanted, max(1, n // MOST_HELD))
             tested = range(n, len(train))
-        memory.require(
+        memory_estimate.require(
             "The test set of Corpus", 16.0 * len(tested) * self.length, "Lower Corpus.test_tokens."
         )
         x_test, y_test = (test.read(shift, np.arange(tested.start, tested.stop)) for shift in (0, 1))

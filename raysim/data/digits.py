@@ -15,12 +15,12 @@ from pydantic import Field
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.core import streams
-from raysim.core.interfaces import Data, Dataset
-from raysim.core.losses import CrossEntropy
-from raysim.core.plugin import Count
-from raysim.data.partitions.dealing import apportion
-from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._core import streams
+from raysim._core.interfaces import Data, Dataset
+from raysim._core.losses import CrossEntropy
+from raysim._core.plugin import Count
+from raysim.data.partitions.helpers import apportion
 
 _SHIFT = 1.0  # pixels
 _TURN = math.radians(15)

@@ -11,26 +11,26 @@ from typing import Annotated, Any
 
 import numpy as np
 
-from raysim.core.interfaces import Data, DataError, Dataset, Input
-from raysim.core.plugin import ConfigError, Count, Opaque, shown
-from raysim.core.warning_categories import UnusedFieldWarning
+from raysim._clients.neural_network.packed_inputs import pack
+from raysim._core.files.file_paths import PathText
+from raysim._core.files.folder_names import expanded
+from raysim._core.interfaces import Data, DataError, Dataset, Input
+from raysim._core.plugin import ConfigError, Count, Opaque, shown
+from raysim._core.warning_categories import UnusedFieldWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.arrow_columns import as_array
+from raysim.data.common.client_attributes import value_of_owners
 from raysim.data.common.examples import NO_LABELS, RawExamples, TestPart, hold_out, make_dataset
-from raysim.data.common.extras import import_optional, require_one
-from raysim.data.common.owners import value_of_owners
+from raysim.data.common.optional_packages import import_optional, require_one
 from raysim.data.common.spelling import unify_spelling
-from raysim.data.common.usage import LeftOut, is_held_out, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, is_held_out, record_usage
 from raysim.data.image_folder import files_below, is_image
 from raysim.data.pixels import image_files
-from raysim.data.pytorch.own_items import OwnItems
+from raysim.data.pytorch.user_items import OwnItems
 from raysim.data.tokenizers import AnyTokenizer
 from raysim.data.tokens.token_rows import text_dataset
 from raysim.data.torch_dataset import TorchDataset
-from raysim.files.file_paths import PathText
-from raysim.files.folder_names import expanded
-from raysim.network.packed_inputs import pack
 
 
 @dataclass(frozen=True)

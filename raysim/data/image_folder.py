@@ -10,16 +10,16 @@ from typing import Any, Literal, NamedTuple
 
 import numpy as np
 
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.plugin import ConfigError, Count
-from raysim.core.warning_categories import DataWarning
+from raysim._core.files.file_paths import PathText
+from raysim._core.files.folder_names import expanded
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.plugin import ConfigError, Count
+from raysim._core.warning_categories import DataWarning
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.examples import RawExamples, TestPart, hold_out, make_dataset
-from raysim.data.common.usage import LeftOut, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, record_usage
 from raysim.data.pixels import image_files
-from raysim.files.file_paths import PathText
-from raysim.files.folder_names import expanded
 
 SUFFIXES = (".jpg", ".jpeg", ".png", ".gif", ".bmp", ".webp", ".tif", ".tiff", ".ppm", ".pgm")
 # Images that are not read, which is worth a warning:

@@ -13,19 +13,19 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 import pydantic_core
 
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.plugin import ConfigError, Count
+from raysim._core.files.file_paths import PathText
+from raysim._core.files.folder_names import expanded
+from raysim._core.files.suffixes import in_any_case
+from raysim._core.files.text_files import decode_text, encoding_of
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.plugin import ConfigError, Count
 from raysim.data.common.examples import NO_LABELS, ClientExamples, RawExamples, join_clients, make_dataset
-from raysim.data.common.usage import LeftOut, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, record_usage
 from raysim.data.image_folder import files_below
 from raysim.data.pixels import image_files
 from raysim.data.pixels.images import levels
 from raysim.data.tokenizers import AnyTokenizer, Tokenizer, Words
 from raysim.data.tokens.token_rows import text_dataset
-from raysim.files.file_paths import PathText
-from raysim.files.folder_names import expanded
-from raysim.files.suffixes import in_any_case
-from raysim.files.text_files import decode_text, encoding_of
 
 _KEYS = {"users": list, "user_data": dict}  # types of the entries in a file
 _TEXT = 4  # position of the text in a tweet: id, date, query, user, text

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim.core.common.unread import why_unread
-from raysim.core.interfaces import Data, Dataset
-from raysim.core.traits import trait
-from raysim.data.common.made_once import is_large, make_once, name_by_content
-from raysim.data.common.repeated_rows import warn_of_leaked
+from raysim._clients.datasets.file_array import CorpusArray, LazyArray
+from raysim._core.common.placeholder_data import why_unread
+from raysim._core.interfaces import Data, Dataset
+from raysim._core.traits import trait
+from raysim.data.common.duplicate_rows import warn_of_leaked
+from raysim.data.common.shared_cache import is_large, make_once, name_by_content
 from raysim.data.loaders import Loaders
 from raysim.data.pytorch.example_keys import keys_of
-from raysim.engine.examples.file_array import CorpusArray, LazyArray
 
 
 def warn_of_leaks(data: Data, read: Dataset) -> None:

@@ -10,16 +10,16 @@ from typing import Annotated, Any
 import numpy as np
 from torch.utils import data as torch_data
 
-from raysim.core.common.unread import Unread
-from raysim.core.interfaces import Data, Dataset
-from raysim.core.named import with_labels
-from raysim.core.plugin import ConfigError, Count, Opaque, shown
+from raysim._clients.client_names import Roster
+from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, VALIDATION
+from raysim._core.by_client_name import with_labels
+from raysim._core.common.placeholder_data import Unread
+from raysim._core.interfaces import Data, Dataset
+from raysim._core.plugin import ConfigError, Count, Opaque, shown
 from raysim.data.common.convert import as_owners
-from raysim.data.pytorch.client_sets import call_seeded, is_function, needs_argument
-from raysim.data.pytorch.given_loaders import GivenLoaders, LoaderSource, require_reusable
+from raysim.data.pytorch.client_datasets import call_seeded, is_function, needs_argument
 from raysim.data.pytorch.loader_sizes import stated_length
-from raysim.engine.examples.measured_sets import CLIENTS_TEST, VALIDATION
-from raysim.engine.roster import Roster
+from raysim.data.pytorch.user_loaders import GivenLoaders, LoaderSource, require_reusable
 
 
 @dataclass(frozen=True)

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from raysim.core import streams
-from raysim.core.interfaces import Data, Dataset
-from raysim.core.losses import CrossEntropy
-from raysim.core.plugin import Count, NonNegative, Positive
-from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._core import streams
+from raysim._core.interfaces import Data, Dataset
+from raysim._core.losses import CrossEntropy
+from raysim._core.plugin import Count, NonNegative, Positive
 
 
 @dataclass(frozen=True)

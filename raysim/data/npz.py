@@ -7,16 +7,16 @@ from pathlib import Path
 
 import numpy as np
 
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.plugin import ConfigError, Count
+from raysim._core.files.file_paths import PathText, existing_files
+from raysim._core.files.folder_names import expanded
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.archives import array_sizes, arrays_in, is_archive
-from raysim.data.common.usage import LeftOut, is_held_out, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, is_held_out, record_usage
 from raysim.data.image_folder import files_below
-from raysim.files.file_paths import PathText, existing_files
-from raysim.files.folder_names import expanded
 
 _NEEDED = ("x_train", "y_train", "x_test", "y_test")
 

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import numpy as np
 
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.plugin import ConfigError, Count
+from raysim._clients.datasets.file_array import FileArray, in_file
+from raysim._clients.datasets.row_file import SamePath
+from raysim._core.files.file_paths import PathText, existing
+from raysim._core.files.folder_names import expanded
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
-from raysim.data.common.plain_copies import Name, PlainCopy
-from raysim.data.common.usage import record_usage
-from raysim.engine.examples.file_array import FileArray, in_file
-from raysim.engine.examples.row_file import SamePath
-from raysim.files.file_paths import PathText, existing
-from raysim.files.folder_names import expanded
+from raysim.data.common.npy_cache import Name, PlainCopy
+from raysim.data.common.unused_input_warning import record_usage
 
 
 @dataclass(frozen=True)

@@ -10,17 +10,17 @@ from typing import Annotated, Any
 import numpy as np
 from pydantic import Field
 
-from raysim.core import streams
-from raysim.core.common.name_hints import hinted
-from raysim.core.common.unread import require_arrays
-from raysim.core.interfaces import Data, DataError, Dataset, Loss
-from raysim.core.plugin import ConfigError, Count, Opaque, Plugin
-from raysim.core.traits import trait
+from raysim._clients.datasets.file_array import LazyArray
+from raysim._clients.hardware import global_generators, memory_estimate
+from raysim._clients.round_plan import IndexVectors, Shards
+from raysim._core import streams
+from raysim._core.common.name_hints import hinted
+from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.files.file_paths import PathText
+from raysim._core.interfaces import Data, DataError, Dataset, Loss
+from raysim._core.plugin import ConfigError, Count, Opaque, Plugin
+from raysim._core.traits import trait
 from raysim.data.common import loading, test_sets
-from raysim.engine.examples.file_array import LazyArray
-from raysim.engine.machine import global_generators, memory
-from raysim.engine.round_plan import IndexVectors, Shards
-from raysim.files.file_paths import PathText
 
 SOURCES = ("share", "data", "path", "x")
 
@@ -119,7 +119,7 @@ def with_public(
             y = read.y_train if public.labels else None
             dataset = replace(dataset, optimum=None)  # it is that of all examples
         chosen_m = _draw_positions(public, len(x), seed)
-        memory.require("its examples", len(chosen_m) * float(x[:1].nbytes), "Set Public.examples.")
+        memory_estimate.require("its examples", len(chosen_m) * float(x[:1].nbytes), "Set Public.examples.")
         if y is None:
             return replace(dataset, x_public=x[chosen_m])
         # A loss may convert the targets.

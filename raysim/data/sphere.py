@@ -10,11 +10,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.core.common.unread import require_arrays
-from raysim.core.interfaces import Data, Dataset
-from raysim.core.losses import SquaredError
-from raysim.core.plugin import ConfigError
-from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.interfaces import Data, Dataset
+from raysim._core.losses import SquaredError
+from raysim._core.plugin import ConfigError
 
 
 @dataclass(frozen=True)

@@ -8,11 +8,11 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.core import streams
-from raysim.core.interfaces import Data, Dataset
-from raysim.core.losses import SquaredError
-from raysim.core.plugin import Count, NonNegative
-from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._core import streams
+from raysim._core.interfaces import Data, Dataset
+from raysim._core.losses import SquaredError
+from raysim._core.plugin import Count, NonNegative
 
 
 @dataclass(frozen=True)

@@ -10,16 +10,16 @@ from typing import Annotated, Any, ClassVar
 import numpy as np
 from pydantic import Field
 
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.losses import CrossEntropy
-from raysim.core.plugin import Count
-from raysim.data.common.usage import LeftOut, record_usage
+from raysim._core.files.file_paths import PathText, existing
+from raysim._core.files.text_files import decode_text
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.losses import CrossEntropy
+from raysim._core.plugin import Count
+from raysim.data.common.unused_input_warning import LeftOut, record_usage
 from raysim.data.tokenizers import AnyTokenizer
 from raysim.data.tokens.speeches import speeches_in
 from raysim.data.tokens.structured import warn_unless_prose
 from raysim.data.tokens.token_rows import windows
-from raysim.files.file_paths import PathText, existing
-from raysim.files.text_files import decode_text
 
 _WHOLE = "Set Text.speakers=false to read the whole text as one stream, and split that with IID."
 

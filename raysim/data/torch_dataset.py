@@ -9,15 +9,15 @@ from typing import Annotated, Any
 
 import numpy as np
 
-from raysim.core import streams
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.plugin import ConfigError, Count, Opaque, shown
+from raysim._core import streams
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.plugin import ConfigError, Count, Opaque, shown
 from raysim.data.common.convert import as_owners
 from raysim.data.common.examples import RawExamples, hold_out, make_dataset
-from raysim.data.pytorch import when_needed
-from raysim.data.pytorch.client_sets import ClientSets, as_set, call_seeded, is_function, needs_argument
+from raysim.data.pytorch import lazy_rows
+from raysim.data.pytorch.client_datasets import ClientSets, as_set, call_seeded, is_function, needs_argument
 from raysim.data.pytorch.items import ItemReader
-from raysim.data.pytorch.own_items import OwnItems, OwnTests
+from raysim.data.pytorch.user_items import OwnItems, OwnTests
 
 
 @dataclass(frozen=True)
@@ -107,14 +107,14 @@ class TorchDataset(Data):
             )
             tests_n = np.arange(tester.sets.start_N[-1])
         client_n = client_n[trains_n]
-        read_n = trains_n[when_needed.sample(client_n)] if self._is_lazy else trains_n
+        read_n = trains_n[lazy_rows.sample(client_n)] if self._is_lazy else trains_n
         (x, y, inputs), (x_test, y_test, others) = reader.read(read_n), tester.read(tests_n)
         if others != inputs:
             raise DataError(f"TorchDataset: train has the inputs {inputs}, but test has {others}.")
         own = client_n if names is None and self.clients is not None else None
         train = RawExamples(x, y, lambda i: sets.place(read_n[i]), own)
         test = RawExamples(x_test, y_test, lambda i: tester.sets.place(tests_n[i]))
-        classes = self.classes or (when_needed.classes_in(train, test) if self._is_lazy else None)
+        classes = self.classes or (lazy_rows.classes_in(train, test) if self._is_lazy else None)
         made = make_dataset(
             "TorchDataset",
             train,
@@ -125,7 +125,7 @@ class TorchDataset(Data):
             is_drawn=isinstance(self.test, float),
         )
         if self._is_lazy:
-            made = when_needed.with_all_examples(made, reader, trains_n)
+            made = lazy_rows.with_all_examples(made, reader, trains_n)
         if names is not None:
             owners = () if isinstance(names, range) else [str(name) for name in names]
             made = dataclasses.replace(made, groups=client_n, owners=owners, sorts_owners=False)
@@ -177,11 +177,11 @@ class TorchDataset(Data):
         if not needs_argument(self.test):
             return ClientSets("test", *ClientSets.sets_and_names("test", call_seeded(self.test, key=1)))
         ids, sets, size = self._ids(), {}, 0
-        for client in when_needed.in_random_order(len(ids)).tolist():
+        for client in lazy_rows.in_random_order(len(ids)).tolist():
             data = call_seeded(self.test, ids[client], key=int(streams.key("test", client)))
             if len(data := as_set(f"TorchDataset.test({ids[client]!r})", data)):
                 sets[client], size = data, size + len(data)
-            if size >= when_needed.TESTS:
+            if size >= lazy_rows.TESTS:
                 break
         if not sets:
             raise DataError("TorchDataset.test has no items for any client.")
@@ -191,6 +191,6 @@ class TorchDataset(Data):
         """Return the positions to train on and to test on."""
         if not self._is_lazy:
             return hold_out(client_n, len(client_n), self.test)
-        some_n = np.flatnonzero(when_needed.draw_test_clients(sets.sizes_N, self.test)[client_n])
+        some_n = np.flatnonzero(lazy_rows.draw_test_clients(sets.sizes_N, self.test)[client_n])
         tests_n = some_n[hold_out(client_n[some_n], len(some_n), self.test)[1]]
         return np.delete(np.arange(len(client_n)), tests_n), tests_n

@@ -14,18 +14,18 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from raysim import vision
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.losses import CrossEntropy
-from raysim.core.warning_categories import DataWarning
+from raysim._core import torchvision_import
+from raysim._core.files.file_paths import PathText
+from raysim._core.files.folder_names import expanded
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.losses import CrossEntropy
+from raysim._core.warning_categories import DataWarning
 from raysim.data.augment import crop_and_flip
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
-from raysim.data.common.usage import record_usage
+from raysim.data.common.unused_input_warning import record_usage
 from raysim.data.pixels import idx_files, vision_files
 from raysim.data.pixels.images import channels_first, from_bytes
-from raysim.files.file_paths import PathText
-from raysim.files.folder_names import expanded
 
 _UNREADABLE = (
     RuntimeError,
@@ -187,7 +187,7 @@ def _images(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
 def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
     """Return the training and test set."""
     name = type(data).__name__
-    kind = idx_files.READERS.get(name) or getattr(vision.datasets(), name)
+    kind = idx_files.READERS.get(name) or getattr(torchvision_import.datasets(), name)
     root = expanded(data.root)
     root = root.parent if root.is_file() else root  # the download itself was named
     needed = vision_files.needed_files(kind, root)

@@ -3,8 +3,8 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim.clock.kinds import Availability, Distribution, Waiting
-from raysim.core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints
+from raysim._exchange.clock.base_classes import Availability, Distribution, Waiting
 from raysim.devices.chosen import Chosen
 from raysim.devices.column import Column
 from raysim.devices.lognormal import LogNormal

@@ -8,9 +8,9 @@ from typing import ClassVar
 import numpy as np
 from torch import Tensor
 
-from raysim.clock.kinds import Distribution
-from raysim.core.named import ClientList
-from raysim.core.plugin import ConfigError, Positive
+from raysim._core.by_client_name import ClientList
+from raysim._core.plugin import ConfigError, Positive
+from raysim._exchange.clock.base_classes import Distribution
 
 
 @dataclass(frozen=True)

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 import numpy as np
 from torch import Tensor
 
-from raysim.clock.kinds import Distribution
-from raysim.core.plugin import ConfigError
+from raysim._core.files.file_paths import PathText
+from raysim._core.plugin import ConfigError
+from raysim._exchange.clock.base_classes import Distribution
 from raysim.devices.table_files import column_of, numbers_of, table_of
 from raysim.devices.units import Quantity, factor
-from raysim.files.file_paths import PathText
 
 QUANTITIES: dict[str, Quantity] = {"up": "rate", "down": "rate", "latency": "time"}
 

@@ -9,9 +9,9 @@ import numpy as np
 from pydantic import Field
 from torch import Tensor
 
-from raysim.clock.kinds import Distribution
-from raysim.core import streams
-from raysim.core.plugin import Positive
+from raysim._core import streams
+from raysim._core.plugin import Positive
+from raysim._exchange.clock.base_classes import Distribution
 
 
 @dataclass(frozen=True)

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from raysim.clock.kinds import LONGEST
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import DataWarning
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import DataWarning
+from raysim._exchange.clock.base_classes import LONGEST
 from raysim.devices.dates import LIKE_A_DATE, as_iso
 from raysim.devices.table_files import column_of, found, numbers_of
 from raysim.devices.units import factor, split
@@ -19,7 +19,7 @@ from raysim.devices.units import factor, split
 if TYPE_CHECKING:
     import pandas as pd
 
-    from raysim.files.tables.sources import Source
+    from raysim._core.files.tables.sources import Source
 
 MILLISECONDS = 1e11
 """Timestamps above this cannot be seconds since 1970, as they would lie after the year 5000."""

@@ -8,9 +8,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.clock.kinds import NEVER, SECOND, Availability, Seconds, SecondsOrZero
-from raysim.core import streams
-from raysim.core.plugin import ConfigError
+from raysim._core import streams
+from raysim._core.plugin import ConfigError
+from raysim._exchange.clock.base_classes import NEVER, SECOND, Availability, Seconds, SecondsOrZero
 
 
 class Recurring(Availability):

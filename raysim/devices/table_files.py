@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import DataWarning
+from raysim._core.files.read_on_driver import drivers_file
+from raysim._core.files.tables.name_matching import TOTAL, folded, position_of, warn_of_letter_case
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import DataWarning
 from raysim.devices.units import split
-from raysim.files.on_driver import drivers_file
-from raysim.files.tables.names import TOTAL, folded, position_of, warn_of_letter_case
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from raysim.files.tables.rows import Rows
-    from raysim.files.tables.sources import Source
+    from raysim._core.files.tables.rows import Rows
+    from raysim._core.files.tables.sources import Source
 
 ADVICE = (
     "Use a .csv, .xlsx, .jsonl or .parquet file with a column 'client' (numbers from 0, or names; another column of "
@@ -79,10 +79,10 @@ def stamp(path: str) -> tuple[int, int]:
 def _read(file: Path, clients: str, _: tuple[int, int]) -> DeviceTable:
     import pandas as pd  # imported late, like the reader: they take half a second
 
-    from raysim.files.tables.columns import as_words
-    from raysim.files.tables.dialect import CsvFormat
-    from raysim.files.tables.rows import open_file, without_fields
-    from raysim.files.tables.sources import Progress
+    from raysim._core.files.tables.columns import as_words
+    from raysim._core.files.tables.dialect import CsvFormat
+    from raysim._core.files.tables.rows import open_file, without_fields
+    from raysim._core.files.tables.sources import Progress
 
     with without_fields():
         source = open_file(
@@ -133,7 +133,7 @@ def _table_by_number(source: Source, number_n: np.ndarray) -> DeviceTable:
 
 
 def _rows(source: Source, header: str, as_text: bool) -> Rows:
-    from raysim.files.tables.rows import Rows, without_fields
+    from raysim._core.files.tables.rows import Rows, without_fields
 
     with without_fields():
         rows = Rows([source], [header], [header] if as_text else [])
@@ -178,7 +178,7 @@ def column_of(source: Source, name: str) -> pd.Series:
     """Return a column named without its unit. Of a file of text it has numbers, or else the text as it is written."""
     import pyarrow as pa
 
-    from raysim.files.tables.text_tables import MISSING
+    from raysim._core.files.tables.text_tables import MISSING
 
     header = header_of(source, name)
     rows = _rows(source, header, as_text=False)
@@ -200,8 +200,8 @@ def numbers_of(source: Source, column: pd.Series, empty: bool = False) -> np.nda
     """
     import pandas as pd
 
-    from raysim.files.tables.columns import not_a_number
-    from raysim.files.tables.numerals import is_number
+    from raysim._core.files.tables.columns import not_a_number
+    from raysim._core.files.tables.number_parsing import is_number
 
     if column.dtype.kind == "m":
         value_n = np.asarray(column.dt.total_seconds(), float)

@@ -10,11 +10,11 @@ from typing import NamedTuple
 import numpy as np
 from torch import Tensor
 
-from raysim.clock.kinds import LONGEST, NEVER, SECOND, Availability
-from raysim.core.plugin import ConfigError
+from raysim._core.files.file_paths import PathText
+from raysim._core.plugin import ConfigError
+from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND, Availability
 from raysim.devices.session_times import session_times
 from raysim.devices.table_files import stamp, table_of
-from raysim.files.file_paths import PathText
 
 
 class SessionTimes(NamedTuple):

@@ -8,9 +8,9 @@ from typing import ClassVar
 import numpy as np
 from torch import Tensor
 
-from raysim.clock.kinds import Distribution
-from raysim.core import streams
-from raysim.core.plugin import ConfigError, Positive
+from raysim._core import streams
+from raysim._core.plugin import ConfigError, Positive
+from raysim._exchange.clock.base_classes import Distribution
 
 
 @dataclass(frozen=True)

@@ -9,8 +9,8 @@ import unicodedata
 import warnings
 from typing import Literal, NamedTuple
 
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
 
 Quantity = Literal["rate", "time", "ratio"]
 

@@ -7,8 +7,8 @@ from typing import ClassVar
 
 import numpy as np
 
-from raysim.clock.kinds import SECOND, Seconds, Waiting
-from raysim.core.plugin import ConfigError, Count
+from raysim._core.plugin import ConfigError, Count
+from raysim._exchange.clock.base_classes import SECOND, Seconds, Waiting
 
 
 @dataclass(frozen=True)

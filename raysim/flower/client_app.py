@@ -12,21 +12,21 @@ from typing import Any
 
 from torch import nn
 
-from raysim.core.callable_parts import part_class_for
-from raysim.core.local import Local
-from raysim.core.own_code import OwnEvaluation, OwnTraining
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import TrainingWarning
+from raysim._clients.hardware import global_generators
+from raysim._clients.user_training import pass_counter
+from raysim._clients.user_training.client_context import Client
+from raysim._clients.user_training.returned_weights import weights_in
+from raysim._core.callable_components import part_class_for
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.user_code.fingerprint import fingerprint
+from raysim._core.user_training import OwnEvaluation, OwnTraining
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._experiment.simulation import Simulation
 from raysim.data import Loaders
-from raysim.engine.machine import global_generators
-from raysim.engine.own import passes
-from raysim.engine.own.client import Client
-from raysim.engine.own.returned_weights import weights_in
-from raysim.evaluation.evaluation import Evaluation
 from raysim.flower.file_changes import undo_file_changes
 from raysim.flower.messages import EVALUATE, TRAIN, WEIGHT, App, Arrays, Reply, Settings, array_record
-from raysim.simulation import Simulation
-from raysim.user_code.fingerprint import fingerprint
 
 Sizes = int | Sequence[int] | None
 Config = Mapping[str, Any] | Callable[[int], Mapping[str, Any]] | None
@@ -207,7 +207,7 @@ class _Server:
 
 def train(model: nn.Module, loader: _Node, client: Client, **fields: Any) -> dict[str, Any]:
     """Send the model's weights to a ClientApp's train handler, and return the weights and metrics of its reply."""
-    passes.count_copies()  # the handler trains a network of its own
+    pass_counter.count_copies()  # the handler trains a network of its own
     arrays = _arrays_of(model, loader.sent if client.round else None)
     settings = loader.settings[TRAIN].with_fields(fields)
     reply = loader.app.send(TRAIN, loader.partition, client.round + 1, arrays, settings, client.state)

@@ -18,8 +18,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from raysim.core.machine import torch_internals
-from raysim.user_code.import_paths import is_own
+from raysim._core.machine import torch_internals
+from raysim._core.user_code.import_paths import is_own
 
 _SAVERS = (
     "os", "pathlib", "shutil", "gzip", "numpy", "pandas", "joblib", "torch.serialization", __name__

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from raysim.core.plugin import ConfigError, shown
-from raysim.user_code.import_paths import is_own
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.user_code.import_paths import is_own
 
 TRAIN, EVALUATE = "train", "evaluate"
 WEIGHT = "num-examples"

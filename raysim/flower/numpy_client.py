@@ -10,10 +10,10 @@ import numpy as np
 import torch
 from torch import nn
 
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import ResultWarning
-from raysim.engine.own import passes
-from raysim.engine.own.returned_weights import load
+from raysim._clients.user_training import pass_counter
+from raysim._clients.user_training.returned_weights import load
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import ResultWarning
 
 
 def fit(client: Any, model: nn.Module, config: Mapping[str, Any] | None = None) -> dict[str, Any]:
@@ -49,7 +49,7 @@ def fit(client: Any, model: nn.Module, config: Mapping[str, Any] | None = None) 
         )
     weights = {key: torch.as_tensor(np.array(a)) for key, a in zip(state, arrays, strict=True)}
     held = getattr(getattr(client, "numpy_client", client), "__dict__", {}).values()
-    networks = [*passes.copies(), *(part for part in held if isinstance(part, nn.Module))]
+    networks = [*pass_counter.copies(), *(part for part in held if isinstance(part, nn.Module))]
     load(weights, model, initial, networks, name)
     return dict(metrics or {})
 

@@ -1,6 +1,6 @@
 """Loggers: tools that show runs as they progress. To add one, write a file here and add its name below."""
 
-from raysim.core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints
 from raysim.loggers.logger import Logger
 from raysim.loggers.mlflow import MLflow
 from raysim.loggers.tensorboard import TensorBoard

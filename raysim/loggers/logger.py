@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from raysim.core.plugin import ConfigError, Plugin
+from raysim._core.plugin import ConfigError, Plugin
 
 Row = Mapping[str, Any]
 """A row of metrics.jsonl: numbers by name, and ``round``. Users' probes may add text, Booleans and None."""

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from raysim.core.plugin import ConfigError
-from raysim.files.folder_names import expanded
+from raysim._core.files.folder_names import expanded
+from raysim._core.plugin import ConfigError
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo, numbers
 
 _PARAMETERS, _METRICS = 100, 1000  # limits of one MLflow call

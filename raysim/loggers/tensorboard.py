@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raysim.core.plugin import ConfigError
-from raysim.files.folder_names import expanded
+from raysim._core.files.folder_names import expanded
+from raysim._core.plugin import ConfigError
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo, numbers
 
 _STATUS = {"finished": "STATUS_SUCCESS", "stopped": "STATUS_UNKNOWN"}

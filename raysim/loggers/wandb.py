@@ -12,7 +12,7 @@ from contextvars import Context
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from raysim.core.plugin import ConfigError
+from raysim._core.plugin import ConfigError
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo
 
 _SECONDS = 25  # seconds to wait for W&B; less than a run waits for its loggers

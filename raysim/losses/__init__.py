@@ -4,8 +4,8 @@ To add one, write a file here and add its name below. A loss with ``with_gradien
 without autograd.
 """
 
-from raysim.core.common.name_hints import add_hints
-from raysim.core.losses import CrossEntropy, OwnLoss, SquaredError
+from raysim._core.common.name_hints import add_hints
+from raysim._core.losses import CrossEntropy, OwnLoss, SquaredError
 from raysim.losses.batch_loss import BatchLoss
 from raysim.losses.binary import BinaryCrossEntropy
 from raysim.losses.class_weights import ClassWeights

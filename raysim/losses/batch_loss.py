@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.core.interfaces import Dataset, Loss
-from raysim.core.losses import AnyLoss, name_of
-from raysim.core.plugin import ConfigError
+from raysim._core.interfaces import Dataset, Loss
+from raysim._core.losses import AnyLoss, name_of
+from raysim._core.plugin import ConfigError
 
 
 @dataclass(frozen=True)

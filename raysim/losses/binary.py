@@ -10,9 +10,9 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.core.interfaces import Dataset, Loss
-from raysim.core.losses import columns, stacked_columns
-from raysim.core.plugin import ConfigError
+from raysim._core.interfaces import Dataset, Loss
+from raysim._core.losses import columns, stacked_columns
+from raysim._core.plugin import ConfigError
 
 
 @dataclass(frozen=True)

@@ -10,9 +10,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.core.interfaces import Dataset, Loss
-from raysim.core.losses import AnyLoss, CrossEntropy, name_of
-from raysim.core.plugin import ConfigError, NonNegative
+from raysim._core.interfaces import Dataset, Loss
+from raysim._core.losses import AnyLoss, CrossEntropy, name_of
+from raysim._core.plugin import ConfigError, NonNegative
 
 
 @dataclass(frozen=True)

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from raysim.core.losses import CrossEntropy
-from raysim.core.plugin import NonNegative
+from raysim._core.losses import CrossEntropy
+from raysim._core.plugin import NonNegative
 
 _LEAST = 1e-12  # smallest 1 - p, because a power of 0 has no gradient
 

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.core.interfaces import Loss
-from raysim.core.losses import columns, stacked_columns
-from raysim.core.plugin import Positive
+from raysim._core.interfaces import Loss
+from raysim._core.losses import columns, stacked_columns
+from raysim._core.plugin import Positive
 
 
 @dataclass(frozen=True)

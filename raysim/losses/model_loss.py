@@ -12,10 +12,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.core.interfaces import Dataset, Input, Loss
-from raysim.core.plugin import ConfigError
-from raysim.engine.examples.file_array import FileArray, LazyArray
-from raysim.network.packed_inputs import join
+from raysim._clients.datasets.file_array import FileArray, LazyArray
+from raysim._clients.neural_network.packed_inputs import join
+from raysim._core.interfaces import Dataset, Input, Loss
+from raysim._core.plugin import ConfigError
 
 
 @dataclass(frozen=True)

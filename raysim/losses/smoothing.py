@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.core.losses import CrossEntropy
-from raysim.core.plugin import BelowOne
+from raysim._core.losses import CrossEntropy
+from raysim._core.plugin import BelowOne
 
 
 @dataclass(frozen=True)

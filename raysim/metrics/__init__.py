@@ -1,9 +1,9 @@
 """Metrics besides loss and accuracy. To add one, write a file here and add its name below."""
 
-from raysim.core.common.name_hints import add_hints
-from raysim.evaluation.metric import Metric
+from raysim._core.common.name_hints import add_hints
+from raysim._exchange.evaluation.metric import Metric
 from raysim.metrics.classification import BalancedAccuracy, MacroF1, TopKAccuracy
-from raysim.metrics.own_metric import OwnMetric
+from raysim.metrics.function_metric import OwnMetric
 from raysim.metrics.probabilities import CalibrationError, Perplexity
 from raysim.metrics.ranking import AUROC, AveragePrecision
 from raysim.metrics.regression import R2, MeanAbsoluteError

@@ -9,8 +9,8 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.core.interfaces import Loss
-from raysim.core.plugin import ConfigError, Count
+from raysim._core.interfaces import Loss
+from raysim._core.plugin import ConfigError, Count
 from raysim.metrics.scores import OfClasses, as_labels, has_several_labels
 
 PIECE = 1 << 18

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.core.plugin import Count
+from raysim._core.plugin import Count
 from raysim.metrics.scores import OfClasses
 
 

@@ -8,10 +8,10 @@ from typing import ClassVar, Literal
 
 from torch import Tensor
 
-from raysim.core.interfaces import Loss
-from raysim.core.losses import name_of
-from raysim.core.plugin import ConfigError
-from raysim.evaluation.metric import Metric
+from raysim._core.interfaces import Loss
+from raysim._core.losses import name_of
+from raysim._core.plugin import ConfigError
+from raysim._exchange.evaluation.metric import Metric
 
 
 class OfNumbers(Metric):

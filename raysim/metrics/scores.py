@@ -8,10 +8,10 @@ from typing import ClassVar
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.core.interfaces import Loss
-from raysim.core.losses import HIDDEN, SquaredError, is_binary, name_of
-from raysim.core.plugin import ConfigError
-from raysim.evaluation.metric import Metric
+from raysim._core.interfaces import Loss
+from raysim._core.losses import HIDDEN, SquaredError, is_binary, name_of
+from raysim._core.plugin import ConfigError
+from raysim._exchange.evaluation.metric import Metric
 
 
 class OfClasses(Metric):

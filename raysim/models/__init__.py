@@ -1,6 +1,6 @@
 """Networks, built for the data's input shape and number of outputs. To add one, write a file and add its name here."""
 
-from raysim.core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints
 from raysim.models.by_client import ByClient
 from raysim.models.charlm import CharGRU, CharLSTM
 from raysim.models.cnn import CNN, FedCNN

@@ -18,17 +18,24 @@ from typing import Any
 import torch
 from torch import nn
 
-from raysim.core import streams
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import ResultWarning
-from raysim.files.staging import staged_folder
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.copying import deep_copy
+from raysim._clients.neural_network.export import untied
+from raysim._clients.neural_network.export_check import (
+    Inputs,
+    agree,
+    explained,
+    identical,
+    outputs,
+    tolerance,
+)
+from raysim._clients.neural_network.running_statistics import row_of
+from raysim._core import streams
+from raysim._core.files.atomic_writes import staged_folder
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import ResultWarning
 from raysim.models import pretrained
 from raysim.models.lora import A, B, LoRA, adapted_layers, is_transposed, remove_adapter
-from raysim.network import torch_generator
-from raysim.network.copying import deep_copy
-from raysim.network.export import untied
-from raysim.network.read_back import Inputs, agree, explained, identical, outputs, tolerance
-from raysim.network.running_statistics import row_of
 
 _ADVICE = "Save the whole network instead, as .safetensors, .pt2 or .onnx."
 _UNUSED = ".original_module."  # in the names of layers that peft has replaced by copies of its own

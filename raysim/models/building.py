@@ -13,15 +13,15 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from raysim.core.common.unread import why_unread
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.losses import Standardized
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
-from raysim.engine.machine import memory
-from raysim.engine.machine.network_size import Size, counted_first
-from raysim.network.copying import copy_network, deep_copy
-from raysim.network.packed_inputs import arguments, unpack
+from raysim._clients.hardware import memory_estimate
+from raysim._clients.hardware.network_size import Size, counted_first
+from raysim._clients.neural_network.copying import copy_network, deep_copy
+from raysim._clients.neural_network.packed_inputs import arguments, unpack
+from raysim._core.common.placeholder_data import why_unread
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.losses import Standardized
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
 
 _ENCODING = (
     "_raysim_encoding"  # attribute of a network that was trained on a table: its columns' notes, as JSON
@@ -68,9 +68,11 @@ def build(model: Model, data: Dataset, lazy: bool = False) -> nn.Module:
     advice = "Use a smaller network, or labels numbered from 0 without gaps."
 
     def require(size: Size) -> None:
-        memory.require(f"{what.removesuffix(',')} and {size.parameters:,} parameters,", size.nbytes, advice)
+        memory_estimate.require(
+            f"{what.removesuffix(',')} and {size.parameters:,} parameters,", size.nbytes, advice
+        )
 
-    with memory.explained(what, advice), counted_first(lambda: model.build(data), require):
+    with memory_estimate.explained(what, advice), counted_first(lambda: model.build(data), require):
         module = model.build(data)
     lazy = lazy and not why_unread(data)  # otherwise the arrays only stand in for the examples
     if lazy and any(map(nn.parameter.is_lazy, (*module.parameters(), *module.buffers()))):

@@ -10,15 +10,15 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.kinds import Assign, Kind, ModelWithKinds
-from raysim.core.plugin import ConfigError, Positive
+from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.functional_call import Output, parts, selected
+from raysim._clients.neural_network.running_statistics import row_of
+from raysim._core.client_kinds import Assign, Kind, ModelWithKinds
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import ConfigError, Positive
 from raysim.models.building import has_unit, in_unit
 from raysim.models.custom import AnyModel
 from raysim.models.narrowing import columns_by_name
-from raysim.network.copying import copy_network
-from raysim.network.function import Output, parts, selected
-from raysim.network.running_statistics import row_of
 
 
 @dataclass(frozen=True)

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from torch import Tensor, nn
 
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import Count
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import Count
 from raysim.models.shapes import Layers, vocabulary
 
 

@@ -9,8 +9,8 @@ from typing import Literal
 
 from torch import nn
 
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import Count
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import Count
 from raysim.models.shapes import image
 
 

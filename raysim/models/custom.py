@@ -11,9 +11,9 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator
 from torch import nn
 
-from raysim.core.callable_parts import Called, called_without_fields
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import ConfigError, Opaque, Plugin, shown
+from raysim._core.callable_components import Called, called_without_fields
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import ConfigError, Opaque, Plugin, shown
 
 
 @dataclass(frozen=True)

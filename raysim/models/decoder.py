@@ -9,8 +9,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import ConfigError, Count
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import ConfigError, Count
 from raysim.models.shapes import Layers, vocabulary
 from raysim.models.transformer import BASE, SPREAD
 

@@ -9,10 +9,10 @@ from typing import Any, Literal
 
 from torch import nn
 
-from raysim import vision
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import ConfigError, Count
-from raysim.experiment import Experiment
+from raysim._core import torchvision_import
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import ConfigError, Count
+from raysim._exchange.experiment_protocol import Experiment
 from raysim.models.norms import check_groups, normalised, stem
 from raysim.models.shapes import image
 
@@ -48,7 +48,11 @@ class DenseNet121(Model):
     def build(self, data: Dataset) -> nn.Module:
         """Build torchvision's layers as a chain, as its own forward function changes its input in place."""
         return _chain(
-            self, data, vision.models().densenet121(num_classes=data.outputs), blocks=4, channels=64
+            self,
+            data,
+            torchvision_import.models().densenet121(num_classes=data.outputs),
+            blocks=4,
+            channels=64,
         )
 
 
@@ -90,7 +94,9 @@ class DenseNet(Model):
     def build(self, data: Dataset) -> nn.Module:
         """Build torchvision's layers as a chain."""
         channels = 2 * self.growth
-        net = vision.models().DenseNet(self.growth, self.blocks, channels, num_classes=data.outputs)
+        net = torchvision_import.models().DenseNet(
+            self.growth, self.blocks, channels, num_classes=data.outputs
+        )
         return _chain(self, data, net, len(self.blocks), channels)
 
 

@@ -9,10 +9,10 @@ from typing import Any
 import torch
 from torch import nn
 
-from raysim.core.plugin import ConfigError
+from raysim._clients.neural_network.export_check import Inputs, agree, outputs, tolerance
+from raysim._core.plugin import ConfigError
 from raysim.models.decoder import EPSILON, is_decoder
 from raysim.models.transformer import BASE
-from raysim.network.read_back import Inputs, agree, outputs, tolerance
 
 _IN_LLAMA = {
     "embedding": "model.embed_tokens",

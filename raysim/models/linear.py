@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from torch import nn
 
-from raysim.core.interfaces import Dataset, Model
+from raysim._core.interfaces import Dataset, Model
 from raysim.models.shapes import features
 
 

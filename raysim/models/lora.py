@@ -12,15 +12,15 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.kinds import ModelWithKinds
-from raysim.core.machine.torch_internals import Norm
-from raysim.core.plugin import BelowOne, ConfigError, Count, Positive
-from raysim.core.warning_categories import TrainingWarning
+from raysim._clients.neural_network.copying import copy_network
+from raysim._core.client_kinds import ModelWithKinds
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.machine.torch_internals import Norm
+from raysim._core.plugin import BelowOne, ConfigError, Count, Positive
+from raysim._core.warning_categories import TrainingWarning
 from raysim.models.building import has_unit
 from raysim.models.custom import AnyModel
 from raysim.models.pretrained import not_in_checkpoints
-from raysim.network.copying import copy_network
 
 A, B = "lora_A", "lora_B"
 """Names of an adapter's matrices in its layer."""

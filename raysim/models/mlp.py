@@ -7,8 +7,8 @@ from typing import Literal
 
 from torch import nn
 
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import ConfigError, Count
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import ConfigError, Count
 from raysim.models.shapes import MOST_LAYERS, features
 
 Hidden = tuple[Count, ...]

@@ -15,10 +15,10 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from raysim.core.machine.torch_internals import Norm
-from raysim.core.plugin import ConfigError
-from raysim.network.copying import copy_network
-from raysim.network.running_statistics import row_of
+from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.running_statistics import row_of
+from raysim._core.machine.torch_internals import Norm
+from raysim._core.plugin import ConfigError
 
 CONVOLUTIONS = (nn.Conv1d, nn.Conv2d, nn.Conv3d)
 WITH_UNITS = (nn.Linear, *CONVOLUTIONS)

@@ -7,7 +7,7 @@ import math
 from torch import nn
 
 from raysim import old_names
-from raysim.core.plugin import ConfigError
+from raysim._core.plugin import ConfigError
 
 __getattr__ = old_names.names(__name__)
 

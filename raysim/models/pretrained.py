@@ -12,10 +12,10 @@ from typing import Any, cast
 
 from torch import Tensor, nn
 
-from raysim.core import streams
-from raysim.core.machine.torch_internals import ConvNd
-from raysim.network import torch_generator
-from raysim.network.read_back import identical
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.export_check import identical
+from raysim._core import streams
+from raysim._core.machine.torch_internals import ConvNd
 
 
 def not_in_checkpoints(module: nn.Module) -> list[str] | None:

@@ -8,10 +8,10 @@ from typing import Literal
 
 from torch import nn
 
-from raysim import vision
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import Count
-from raysim.experiment import Experiment
+from raysim._core import torchvision_import
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import Count
+from raysim._exchange.experiment_protocol import Experiment
 from raysim.models.norms import check_groups, normalised, stem
 from raysim.models.shapes import image
 
@@ -60,7 +60,7 @@ class ResNet(Model):
         if self.depth in NARROW:
             net = _narrow(stem(channels, 16, self.stride), NARROW[self.depth], data.outputs)
             return normalised(net, self.norm, self.groups)
-        models = vision.models()
+        models = torchvision_import.models()
         net = (models.resnet18 if self.depth == 18 else models.resnet34)(num_classes=data.outputs)
         net.conv1 = stem(channels, 64, self.stride)
         net.maxpool = nn.Identity()
@@ -85,7 +85,7 @@ def _block(channels: int, width: int) -> nn.Module:
     if width != channels:
         stride = 2
         shorter = nn.Sequential(nn.Conv2d(channels, width, 1, stride, bias=False), nn.BatchNorm2d(width))
-    block = vision.models().resnet.BasicBlock(channels, width, stride, shorter)
+    block = torchvision_import.models().resnet.BasicBlock(channels, width, stride, shorter)
     for layer in block.modules():
         if isinstance(layer, nn.Conv2d):
             nn.init.kaiming_normal_(layer.weight, mode="fan_out", nonlinearity="relu")

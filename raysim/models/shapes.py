@@ -9,10 +9,10 @@ from typing import Annotated
 import numpy as np
 from pydantic import Field
 
-from raysim.core.interfaces import Dataset
-from raysim.core.losses import SquaredError, name_of
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
+from raysim._core.interfaces import Dataset
+from raysim._core.losses import SquaredError, name_of
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
 
 MOST_LAYERS = 1000
 Layers = Annotated[int, Field(ge=1, le=MOST_LAYERS)]

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor, nn
 
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import ConfigError, Count
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import ConfigError, Count
 from raysim.models.mlp import Activation, Hidden, dense, require_layers
 from raysim.models.shapes import require_scores_wanted
 

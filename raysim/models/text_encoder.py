@@ -9,11 +9,11 @@ from typing import Any, ClassVar
 import torch
 from torch import nn
 
-from raysim.core.interfaces import DataError, Dataset, Model
-from raysim.core.plugin import BelowOne, ConfigError
-from raysim.models.less_padding import skip_padding
+from raysim._clients.neural_network.checks.errors import first_line
+from raysim._core.interfaces import DataError, Dataset, Model
+from raysim._core.plugin import BelowOne, ConfigError
+from raysim.models.length_bucketing import skip_padding
 from raysim.models.pretrained import quiet
-from raysim.network.checks.errors import first_line
 
 
 @dataclass(frozen=True)

@@ -9,14 +9,14 @@ from typing import Any
 import torch
 from torch import nn
 
-from raysim.core import streams
-from raysim.core.plugin import ConfigError
-from raysim.files.staging import staged_folder
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.export_check import agree, explained, outputs
+from raysim._core import streams
+from raysim._core.files.atomic_writes import staged_folder
+from raysim._core.plugin import ConfigError
 from raysim.models.building import InUnit
 from raysim.models.lora import LoRA
 from raysim.models.pretrained import quiet
-from raysim.network import torch_generator
-from raysim.network.read_back import agree, explained, outputs
 
 _TEXTS = (
     "A first text.",

@@ -10,8 +10,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from raysim.core.interfaces import Dataset, Model
-from raysim.core.plugin import BelowOne, ConfigError, Count
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.plugin import BelowOne, ConfigError, Count
 from raysim.models.shapes import Layers, vocabulary
 
 Positions = Literal["rotary", "learned"]

@@ -11,15 +11,15 @@ import torch
 from pydantic import Field
 from torch import Tensor, nn
 
-from raysim.core.interfaces import Dataset
-from raysim.core.kinds import Assign, ModelWithKinds, Width
-from raysim.core.plugin import ConfigError, Positive
+from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.neural_network.functional_call import FEW
+from raysim._clients.neural_network.packed_inputs import arguments, unpack
+from raysim._core.client_kinds import Assign, ModelWithKinds, Width
+from raysim._core.interfaces import Dataset
+from raysim._core.plugin import ConfigError, Positive
 from raysim.models.by_client import require_kinds, scores_in
 from raysim.models.custom import AnyModel
 from raysim.models.narrowing import narrowed
-from raysim.network.copying import copy_network
-from raysim.network.function import FEW
-from raysim.network.packed_inputs import arguments, unpack
 
 Rate = Annotated[float, Field(gt=0, le=1)]
 

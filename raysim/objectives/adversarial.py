@@ -9,10 +9,10 @@ from typing import Literal
 import torch
 from torch import Tensor
 
-from raysim.core import streams
-from raysim.core.common.norms import directions, rescaled
-from raysim.core.interfaces import Objective
-from raysim.core.plugin import ConfigError, Count, Positive
+from raysim._core import streams
+from raysim._core.common.norms import directions, rescaled
+from raysim._core.interfaces import Objective
+from raysim._core.plugin import ConfigError, Count, Positive
 
 
 @dataclass(frozen=True)

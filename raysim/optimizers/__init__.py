@@ -1,7 +1,7 @@
 """Optimisers and schedules. The same classes train the clients, one row each, and the global model, a single row."""
 
-from raysim.core.common.name_hints import add_hints
-from raysim.core.layers import Layers
+from raysim._core.common.name_hints import add_hints
+from raysim._core.layer_settings import Layers
 from raysim.optimizers.adagrad import Adagrad
 from raysim.optimizers.adam import Adam, AdamW
 from raysim.optimizers.armijo import Armijo

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from raysim.core.interfaces import Coefficient, Optimizer, Rows
-from raysim.core.machine.portable import square_root
-from raysim.core.plugin import NonNegative, Positive, Rate
-from raysim.engine.formulas import Scaled
-from raysim.engine.training.arithmetic import subtract_quotient
+from raysim._clients.optimizer_formulas import Scaled
+from raysim._clients.training.row_arithmetic import subtract_quotient
+from raysim._core.interfaces import Coefficient, Optimizer, Rows
+from raysim._core.machine.portable_kernels import square_root
+from raysim._core.plugin import NonNegative, Positive, Rate
 
 
 @dataclass(frozen=True)

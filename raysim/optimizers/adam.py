@@ -6,11 +6,17 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.core.interfaces import Coefficient, Optimizer, Rows
-from raysim.core.machine import vectors
-from raysim.core.plugin import BelowOne, NonNegative, Positive, Rate
-from raysim.engine.formulas import Scaled
-from raysim.engine.training.arithmetic import add, is_zero, one_minus_power, root_into, subtract_quotient
+from raysim._clients.optimizer_formulas import Scaled
+from raysim._clients.training.row_arithmetic import (
+    add,
+    is_zero,
+    one_minus_power,
+    root_into,
+    subtract_quotient,
+)
+from raysim._core.interfaces import Coefficient, Optimizer, Rows
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import BelowOne, NonNegative, Positive, Rate
 
 
 @dataclass(frozen=True)
@@ -103,7 +109,7 @@ class AdamW(Optimizer):
 
 def adam_start(x_CP: Tensor, initial: Coefficient, counter: bool) -> Rows:
     """Return the state before the first step."""
-    rows = {"mean": vectors.zeros(x_CP), "square": vectors.zeros(x_CP)}
+    rows = {"mean": large_vectors.zeros(x_CP), "square": large_vectors.zeros(x_CP)}
     if not is_zero(initial):
         rows["square"].add_(initial)
     return rows | {"step": x_CP.new_zeros(len(x_CP), 1)} if counter else rows

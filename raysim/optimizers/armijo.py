@@ -10,12 +10,12 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.core.common.norms import rescaled
-from raysim.core.interfaces import Optimizer, Rows
-from raysim.core.optimizer import StepLoss
-from raysim.core.plugin import ConfigError, Count, Positive, Rate, Schedule, shown
-from raysim.engine.training.arithmetic import add, some
-from raysim.experiment import Experiment
+from raysim._clients.training.row_arithmetic import add, some
+from raysim._core.common.norms import rescaled
+from raysim._core.interfaces import Optimizer, Rows
+from raysim._core.optimizer import StepLoss
+from raysim._core.plugin import ConfigError, Count, Positive, Rate, Schedule, shown
+from raysim._exchange.experiment_protocol import Experiment
 
 SMALL = 1e-8  # shorter gradients are ignored, as in the authors' code
 LAST = 1e-6  # step size if no trial was accepted, as in the authors' code

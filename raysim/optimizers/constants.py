@@ -24,7 +24,7 @@ import torch
 from torch import Tensor, nn
 from torch.func import functional_call, jacrev, vmap
 
-from raysim.core.plugin import ConfigError, Plugin, Positive
+from raysim._core.plugin import ConfigError, Plugin, Positive
 from raysim.optimizers.mass import MaSS
 
 

@@ -10,10 +10,10 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.core.interfaces import Coefficient, Optimizer, Rows
-from raysim.core.plugin import BelowOne, ConfigError, NonNegative, Rate
-from raysim.engine.formulas import Velocity
-from raysim.engine.training.arithmetic import add, is_zero
+from raysim._clients.optimizer_formulas import Velocity
+from raysim._clients.training.row_arithmetic import add, is_zero
+from raysim._core.interfaces import Coefficient, Optimizer, Rows
+from raysim._core.plugin import BelowOne, ConfigError, NonNegative, Rate
 
 TINY = torch.finfo(torch.float32).tiny
 
@@ -123,7 +123,7 @@ def _velocity_factor(last_C1: Tensor, lr: float | Tensor) -> Tensor:
 
 
 def _decay_and_add(x_CP: Tensor, y_CP: Tensor, a_C1: Tensor) -> None:
-    """Accumulate: x <- a x + y with a column, in one pass if torch.compile allows it (see ``arithmetic.py``)."""
+    """Accumulate: x <- a x + y with a column, in one pass if torch.compile allows it (see ``row_arithmetic.py``)."""
     if x_CP.is_contiguous():
         torch.addcmul(y_CP, x_CP, a_C1, out=x_CP)
     else:

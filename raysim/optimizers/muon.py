@@ -12,11 +12,11 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.core.common.norms import rescaled
-from raysim.core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
-from raysim.core.plugin import BelowOne, ConfigError, NonNegative, Positive, Rate
-from raysim.core.server_step import RunJobs
-from raysim.engine.training.arithmetic import add, is_zero
+from raysim._clients.training.row_arithmetic import add, is_zero
+from raysim._core.common.norms import rescaled
+from raysim._core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
+from raysim._core.plugin import BelowOne, ConfigError, NonNegative, Positive, Rate
+from raysim._core.server_step import RunJobs
 from raysim.optimizers.adam import adam_start, adam_step
 
 Iterations = tuple[tuple[float, float, float], ...]

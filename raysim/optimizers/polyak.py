@@ -11,13 +11,13 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.core.common.norms import rescaled
-from raysim.core.interfaces import Optimizer, Rows
-from raysim.core.optimizer import StepLoss
-from raysim.core.plugin import Positive, Rate, Schedule, shown
-from raysim.core.warning_categories import TrainingWarning
-from raysim.engine.training.arithmetic import add
-from raysim.experiment import Experiment
+from raysim._clients.training.row_arithmetic import add
+from raysim._core.common.norms import rescaled
+from raysim._core.interfaces import Optimizer, Rows
+from raysim._core.optimizer import StepLoss
+from raysim._core.plugin import Positive, Rate, Schedule, shown
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.experiment_protocol import Experiment
 from raysim.optimizers.armijo import SMALL, no_loss, too_small
 
 

@@ -7,11 +7,11 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.core.common.norms import rescaled
-from raysim.core.interfaces import Coefficient, Rows
-from raysim.core.machine.portable import square_root
-from raysim.core.optimizer import StepLoss
-from raysim.core.plugin import ConfigError, Positive
+from raysim._core.common.norms import rescaled
+from raysim._core.interfaces import Coefficient, Rows
+from raysim._core.machine.portable_kernels import square_root
+from raysim._core.optimizer import StepLoss
+from raysim._core.plugin import ConfigError, Positive
 from raysim.optimizers.sgd import SGD
 
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any, ClassVar
 
 from pydantic import Field
 
-from raysim.core.plugin import (
+from raysim._core.plugin import (
     ConfigError,
     Count,
     NonNegative,

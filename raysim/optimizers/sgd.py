@@ -7,11 +7,11 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.core.interfaces import Accumulation, Coefficient, Optimizer, Rows
-from raysim.core.machine import vectors
-from raysim.core.plugin import BelowOne, ConfigError, NonNegative, Rate
-from raysim.engine.formulas import Velocity
-from raysim.engine.training.arithmetic import add, decay_and_add, is_zero
+from raysim._clients.optimizer_formulas import Velocity
+from raysim._clients.training.row_arithmetic import add, decay_and_add, is_zero
+from raysim._core.interfaces import Accumulation, Coefficient, Optimizer, Rows
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import BelowOne, ConfigError, NonNegative, Rate
 
 
 @dataclass(frozen=True)
@@ -53,7 +53,7 @@ class SGD(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """A velocity of zero if there is momentum; otherwise no state."""
-        return {} if is_zero(self.momentum) else {"velocity": vectors.zeros(x_CP)}
+        return {} if is_zero(self.momentum) else {"velocity": large_vectors.zeros(x_CP)}
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
         """Take one step; overwrites the gradient."""
@@ -72,7 +72,7 @@ class SGD(Optimizer):
     def accumulates(self, x_CP: Tensor, state: Rows, lr: Coefficient) -> Accumulation | None:
         """Accumulate into the parameters without momentum, or into the velocity if the step uses nothing but that.
 
-        With columns of numbers (see ``engine/training/per_row.py``) only into the parameters.
+        With columns of numbers (see ``_clients/training/per_row_hyperparameters.py``) only into the parameters.
         """
         if "velocity" not in state:
             decay = not is_zero(self.weight_decay)

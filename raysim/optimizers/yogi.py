@@ -7,10 +7,10 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from raysim.core.interfaces import Coefficient, Optimizer, Rows
-from raysim.core.plugin import BelowOne, NonNegative, Positive, Rate
-from raysim.engine.formulas import Scaled
-from raysim.engine.training.arithmetic import root_into, subtract_quotient
+from raysim._clients.optimizer_formulas import Scaled
+from raysim._clients.training.row_arithmetic import root_into, subtract_quotient
+from raysim._core.interfaces import Coefficient, Optimizer, Rows
+from raysim._core.plugin import BelowOne, NonNegative, Positive, Rate
 
 
 @dataclass(frozen=True)

@@ -3,9 +3,9 @@
 To add a mechanism, write a file here and add its name below.
 """
 
-from raysim.channel.transforms import Privacy
-from raysim.core.common.name_hints import add_hints
-from raysim.core.dpsgd import DPSGD
+from raysim._core.common.name_hints import add_hints
+from raysim._core.dpsgd import DPSGD
+from raysim._exchange.channel.transforms import Privacy
 from raysim.privacy.clip import AdaptiveClip, Clip
 from raysim.privacy.mechanism import GaussianMechanism
 

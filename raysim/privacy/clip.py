@@ -11,12 +11,12 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.channel.sender import Sender
-from raysim.channel.server_context import ServerContext
-from raysim.channel.transforms import Privacy
-from raysim.core import streams
-from raysim.core.common.norms import rescaled
-from raysim.core.plugin import NonNegative, Positive
+from raysim._core import streams
+from raysim._core.common.norms import rescaled
+from raysim._core.plugin import NonNegative, Positive
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.server_context import ServerContext
+from raysim._exchange.channel.transforms import Privacy
 
 _EXPONENT = 700.0  # larger ones overflow in exp
 

@@ -13,14 +13,14 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.channel.sender import Sender
-from raysim.channel.server_context import ServerContext
-from raysim.channel.transforms import Privacy
-from raysim.core import streams
-from raysim.core.interfaces import RuleTraits
-from raysim.core.plugin import ConfigError, NonNegative, Positive
-from raysim.core.traits import trait
-from raysim.core.warning_categories import PrivacyWarning, UnusedFieldWarning
+from raysim._core import streams
+from raysim._core.interfaces import RuleTraits
+from raysim._core.plugin import ConfigError, NonNegative, Positive
+from raysim._core.traits import trait
+from raysim._core.warning_categories import PrivacyWarning, UnusedFieldWarning
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.server_context import ServerContext
+from raysim._exchange.channel.transforms import Privacy
 from raysim.privacy import accounting
 from raysim.privacy.clip import AdaptiveClip, Clip, Clipping
 

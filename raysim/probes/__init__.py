@@ -3,8 +3,8 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim.core.common.name_hints import add_hints
-from raysim.evaluation.probe import Probe
+from raysim._core.common.name_hints import add_hints
+from raysim._exchange.evaluation.probe import Probe
 from raysim.probes.consensus import Consensus
 from raysim.probes.deviation import GradientDeviation
 from raysim.probes.drift import Drift

@@ -7,12 +7,12 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.evaluation.probe import Probe
+from raysim._clients.cohort import Cohort
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.rule import Rule
 from raysim.probes.replay import cohort_mean, finite, ratio, squared_distance, squared_norm
-from raysim.rule import Rule
 
 
 @dataclass(frozen=True)

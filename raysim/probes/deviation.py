@@ -9,14 +9,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.common.norms import norms
-from raysim.core.plugin import ConfigError
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.evaluation.probe import Probe
+from raysim._clients.cohort import Cohort
+from raysim._core.common.norms import norms
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.rule import Rule
 from raysim.probes.replay import cohort_mean, finite, models, ratio, shared_values, squared_distance
-from raysim.rule import Rule
 
 if TYPE_CHECKING:
     from pandas import DataFrame

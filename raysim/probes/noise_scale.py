@@ -10,18 +10,18 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.channel.exchange import Exchange
-from raysim.core import streams
-from raysim.core.common.norms import norms
-from raysim.core.common.tokens import tokens_per_example
-from raysim.core.plugin import Count
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.evaluation.probe import Probe
-from raysim.network.batch import Batch
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network.batch import Batch
+from raysim._core import streams
+from raysim._core.common.norms import norms
+from raysim._core.common.token_counts import tokens_per_example
+from raysim._core.plugin import Count
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.exchange import Exchange
+from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.rule import Rule
 from raysim.probes.replay import finite
-from raysim.rule import Rule
 
 TRACE, SQUARE, SCALE = "gradient_noise", "gradient_square", "noise_scale"
 _USUAL = 32  # examples in a batch if local training has no batches

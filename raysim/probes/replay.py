@@ -8,10 +8,10 @@ from typing import Any
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 
 
 def cohort_mean(clients: Clients, function: Callable[..., Any], *shared: Any) -> Any:

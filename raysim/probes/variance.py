@@ -7,13 +7,13 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.common.norms import rescaled
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.evaluation.probe import Probe
+from raysim._clients.cohort import Cohort
+from raysim._core.common.norms import rescaled
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.rule import Rule
 from raysim.probes.replay import cohort_mean, finite, ratio, squared_distance, squared_norm
-from raysim.rule import Rule
 
 LEAST = 1e-34  # a smaller mean of squares has lost digits in float32
 CANCELLED = 1e-2

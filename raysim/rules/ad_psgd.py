@@ -9,12 +9,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.arrivals import Arrivals
-from raysim.core import streams
-from raysim.core.interfaces import Topology
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError
-from raysim.core.server import Server
+from raysim._core import streams
+from raysim._core.interfaces import Topology
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim.rules.asynchronous import Asynchronous
 
 MODEL = "model."  # prefix of each worker's own model in the server's state

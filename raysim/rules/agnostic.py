@@ -8,12 +8,12 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.plugin import Rate, at_round
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._core.interfaces import Optimizer
+from raysim._core.plugin import Rate, at_round
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.averaging import local_update
 
 

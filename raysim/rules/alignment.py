@@ -12,20 +12,20 @@ import torch
 from torch import Tensor
 
 from raysim import old_names
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer, Rows
-from raysim.core.local import Local
-from raysim.core.optimizer import StepLoss
-from raysim.core.optimizer_calls import (
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import is_plain
+from raysim._clients.rows.elementwise import combine_into
+from raysim._core.interfaces import Optimizer, Rows
+from raysim._core.local_training import Local
+from raysim._core.optimizer import StepLoss
+from raysim._core.optimizer_calls import (
     call_step,
     initial_state,
 )
-from raysim.core.plugin import ConfigError, NonNegative
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import is_plain
-from raysim.engine.rows.elementwise import combine_into
-from raysim.experiment import Experiment
+from raysim._core.plugin import ConfigError, NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.experiment_protocol import Experiment
 from raysim.rules.averaging import Weighted, Weighting
 
 

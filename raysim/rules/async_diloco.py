@@ -9,12 +9,12 @@ from typing import Any, ClassVar, Literal
 import numpy as np
 import torch
 
-from raysim.channel.arrivals import Arrivals
-from raysim.clock.kinds import SECOND, SecondsOrZero
-from raysim.core.local import Local
-from raysim.core.plugin import BelowOne, ConfigError, Count, NonNegative, Rate, at_round
-from raysim.core.server import Server
-from raysim.experiment import Experiment
+from raysim._core.local_training import Local
+from raysim._core.plugin import BelowOne, ConfigError, Count, NonNegative, Rate, at_round
+from raysim._core.server import Server
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.clock.base_classes import SECOND, SecondsOrZero
+from raysim._exchange.experiment_protocol import Experiment
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.diloco import outer_step
 

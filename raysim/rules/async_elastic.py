@@ -9,13 +9,13 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.channel.arrivals import Arrivals
-from raysim.core.plugin import BelowOne
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.table import Table
-from raysim.engine.terms import Shift
-from raysim.engine.training.local_training import weighted_sum
+from raysim._clients.broadcast_table import Table
+from raysim._clients.cohort import Cohort
+from raysim._clients.regularisers import Shift
+from raysim._clients.training.local_training import weighted_sum
+from raysim._core.plugin import BelowOne
+from raysim._core.server import Server
+from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim.rules.asynchronous import Asynchronous
 
 

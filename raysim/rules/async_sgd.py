@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from raysim.channel.arrivals import Arrivals
-from raysim.core.local import Local
-from raysim.core.server import Server
+from raysim._core.local_training import Local
+from raysim._core.server import Server
+from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.local_checks import require_one_gradient
 

@@ -8,12 +8,12 @@ import numpy as np
 from torch import Tensor
 
 from raysim import old_names
-from raysim.channel.arrivals import Arrivals
-from raysim.core.local import Local
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.table import Table
-from raysim.rule import Rule
+from raysim._clients.broadcast_table import Table
+from raysim._clients.cohort import Cohort
+from raysim._core.local_training import Local
+from raysim._core.server import Server
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.rule import Rule
 from raysim.rules.averaging import local_update
 
 __getattr__ = old_names.names(__name__)

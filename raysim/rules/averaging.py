@@ -11,13 +11,13 @@ from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.machine import vectors
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.table import Table
-from raysim.rule import Rule
+from raysim._clients.broadcast_table import Table
+from raysim._clients.cohort import Cohort
+from raysim._core.interfaces import Optimizer
+from raysim._core.machine import large_vectors
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 
 Weighting = Literal["examples", "uniform"]
 
@@ -66,7 +66,7 @@ class Averaging(Weighted):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and send their update."""
-        gradient_P = vectors.negative(self.cohort_mean(clients, local_update, server.x_P))
+        gradient_P = large_vectors.negative(self.cohort_mean(clients, local_update, server.x_P))
         return server.step(self.server, gradient_P)
 
 

@@ -10,13 +10,13 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.common.norms import norms
-from raysim.core.plugin import CountOrZero, NonNegative
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.table import Table
-from raysim.experiment import Experiment
+from raysim._clients.broadcast_table import Table
+from raysim._clients.cohort import Cohort
+from raysim._core.common.norms import norms
+from raysim._core.plugin import CountOrZero, NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.experiment_protocol import Experiment
 from raysim.rules.averaging import Weighting, local_update
 from raysim.rules.clustered import Clustered
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.server import Deferred, Server
-from raysim.engine.cohort import Cohort
+from raysim._clients.cohort import Cohort
+from raysim._core.server import Deferred, Server
+from raysim._exchange.channel.clients import Clients
 
 
 def personal(cohort: Cohort, x_P: Tensor) -> Tensor:

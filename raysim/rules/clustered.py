@@ -7,9 +7,9 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
+from raysim._clients.cohort import Cohort
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted
 
 

@@ -9,19 +9,19 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.at_server.ring_sums import Encoded
-from raysim.channel.channel import Message
-from raysim.channel.clients import Clients
-from raysim.channel.exchange import parts_of
-from raysim.channel.transforms import Compressor
+from raysim._clients.cohort import Cohort
+from raysim._core.local_training import Local
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import ConfigError, Count
+from raysim._core.server import Server
+from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded
+from raysim._exchange.channel.channel import Message
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.exchange import parts_of
+from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import Rule
 from raysim.compressors import Cast
-from raysim.core.local import Local
-from raysim.core.machine import vectors
-from raysim.core.plugin import ConfigError, Count
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.experiment import Experiment
-from raysim.rule import Rule
 from raysim.rules.averaging import local_update
 
 FIRST, SECOND = ("mean", "velocity"), ("square",)
@@ -126,7 +126,7 @@ class DESLOC(Rule):
             clients.run(adopt_moments, names, *moments)
         else:
             change_P = clients.mean(local_update, server.x_P, uniform=True)
-        return server.step(None, vectors.negative(change_P))
+        return server.step(None, large_vectors.negative(change_P))
 
 
 def _average_in_bfloat16(clients: Clients, names: tuple[str, ...]) -> None:

@@ -10,13 +10,13 @@ import numpy as np
 from scipy.sparse import coo_array, csr_array
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Topology
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._core.interfaces import Topology
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, observed_mean, own, start_from
 from raysim.rules.local_checks import require_one_gradient
 

@@ -7,13 +7,13 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.local import Local
-from raysim.core.plugin import NonNegative
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.terms import proximal
+from raysim._clients.cohort import Cohort
+from raysim._clients.regularisers import proximal
+from raysim._core.interfaces import Optimizer
+from raysim._core.local_training import Local
+from raysim._core.plugin import NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.client_models import personal
 from raysim.rules.local_checks import require_one_memory, require_short_steps

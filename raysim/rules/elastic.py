@@ -10,12 +10,12 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.local import Local
-from raysim.core.plugin import BelowOne, ConfigError
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._core.local_training import Local
+from raysim._core.plugin import BelowOne, ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.averaging import local_update
 
 Share = Annotated[float, Field(gt=0, le=1)]

@@ -11,16 +11,16 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.channel.exchange import require_gatherable
-from raysim.core.plugin import NonNegative, Positive
-from raysim.core.server import Server
-from raysim.core.warning_categories import TrainingWarning
-from raysim.engine.cohort import Cohort
-from raysim.engine.table import Table
-from raysim.engine.terms import proximal
-from raysim.experiment import Experiment
-from raysim.rule import Rule
+from raysim._clients.broadcast_table import Table
+from raysim._clients.cohort import Cohort
+from raysim._clients.regularisers import proximal
+from raysim._core.plugin import NonNegative, Positive
+from raysim._core.server import Server
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.exchange import require_gatherable
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import Rule
 from raysim.rules.client_models import personal
 
 OVERSHOOTS = "FedAMP gives some clients' own models a negative weight. Use a smaller alpha, or leave it out."

@@ -10,13 +10,13 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.channel.arrivals import Arrivals
-from raysim.core.plugin import NonNegative, Positive
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.table import Table
-from raysim.engine.terms import proximal
-from raysim.experiment import Experiment
+from raysim._clients.broadcast_table import Table
+from raysim._clients.cohort import Cohort
+from raysim._clients.regularisers import proximal
+from raysim._core.plugin import NonNegative, Positive
+from raysim._core.server import Server
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.experiment_protocol import Experiment
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.averaging import local_update
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from raysim.channel.arrivals import Arrivals
-from raysim.core.interfaces import Optimizer
-from raysim.core.plugin import Count, NonNegative
-from raysim.core.server import Server
+from raysim._core.interfaces import Optimizer
+from raysim._core.plugin import Count, NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim.rules.asynchronous import Asynchronous
 
 

@@ -11,16 +11,16 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.channel.at_server.server_model import ServerModel
-from raysim.channel.at_server.server_side import ServerSide
-from raysim.channel.clients import Clients
-from raysim.core import streams
-from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
-from raysim.core.server import Server
-from raysim.engine.machine.global_generators import has_own_code
-from raysim.network.scores import is_single
-from raysim.network.tensors import move_tensors
-from raysim.rule import Rule
+from raysim._clients.hardware.global_generators import has_own_code
+from raysim._clients.neural_network.classifier_outputs import is_single
+from raysim._clients.neural_network.tensors import move_tensors
+from raysim._core import streams
+from raysim._core.plugin import ConfigError, Count, CountOrZero, Positive
+from raysim._core.server import Server
+from raysim._exchange.channel.at_server.server_model import ServerModel
+from raysim._exchange.channel.at_server.server_training import ServerSide
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.averaging import Weighting, local_update
 
 CLIP = 5.0  # of the student's gradient, as in the authors' code

@@ -8,14 +8,14 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.plugin import Positive
-from raysim.core.server import Server
-from raysim.engine.client_state import add_to_kept, read_kept
-from raysim.engine.cohort import Cohort
-from raysim.engine.rows.elementwise import ScatteredRows, combine
-from raysim.engine.terms import Term
-from raysim.rule import Rule
+from raysim._clients.client_state import add_to_kept, read_kept
+from raysim._clients.cohort import Cohort
+from raysim._clients.regularisers import Term
+from raysim._clients.rows.elementwise import ScatteredRows, combine
+from raysim._core.plugin import Positive
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 
 
 @dataclass(frozen=True)

@@ -7,12 +7,12 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.common.norms import rescaled
-from raysim.core.machine.portable import square_root
-from raysim.core.plugin import Positive
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
+from raysim._clients.cohort import Cohort
+from raysim._core.common.norms import rescaled
+from raysim._core.machine.portable_kernels import square_root
+from raysim._core.plugin import Positive
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 LENGTH = "update_norm"  # metric: mean length of the clients' updates

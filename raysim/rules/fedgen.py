@@ -12,19 +12,19 @@ from pydantic import Field
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from raysim.channel.at_server.server_side import ServerSide
-from raysim.channel.clients import Clients
-from raysim.core import streams
-from raysim.core.plugin import ConfigError, Count, NonNegative, Positive, Probability
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import loss
-from raysim.engine.work import FORWARD
-from raysim.network import torch_generator
-from raysim.network.scores import Scores, labels_of
-from raysim.network.tensors import move_tensors
-from raysim.network.view import Net
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.classifier_outputs import Scores, labels_of
+from raysim._clients.neural_network.client_view import Net
+from raysim._clients.neural_network.tensors import move_tensors
+from raysim._clients.rule_loss import loss
+from raysim._clients.work_counts import FORWARD
+from raysim._core import streams
+from raysim._core.plugin import ConfigError, Count, NonNegative, Positive, Probability
+from raysim._core.server import Server
+from raysim._exchange.channel.at_server.server_training import ServerSide
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.averaging import Weighting
 from raysim.rules.feddf import device_of, mean_of_rows, trained_by
 

@@ -8,14 +8,14 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, NonNegative
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import Each, RuleLoss, loss
-from raysim.network.view import Net
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network.client_view import Net
+from raysim._clients.rule_loss import Each, RuleLoss, loss
+from raysim._core.interfaces import Optimizer
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.label_shifts import shifted_loss
 

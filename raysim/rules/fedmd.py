@@ -8,16 +8,16 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from raysim.channel.channel import Message
-from raysim.channel.clients import Clients
-from raysim.core import streams
-from raysim.core.plugin import ConfigError, Count, CountOrZero
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import loss
-from raysim.experiment import Experiment
-from raysim.network.view import Net
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network.client_view import Net
+from raysim._clients.rule_loss import loss
+from raysim._core import streams
+from raysim._core.plugin import ConfigError, Count, CountOrZero
+from raysim._core.server import Server
+from raysim._exchange.channel.channel import Message
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import Rule
 from raysim.rules.local_only import begun
 
 

@@ -10,15 +10,15 @@ import torch
 from torch import Tensor
 
 from raysim import old_names
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, NonNegative, at_round
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import as_sgd
-from raysim.engine.terms import Term, proximal
-from raysim.engine.training.by_layer import ByLayer
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import as_sgd
+from raysim._clients.regularisers import Term, proximal
+from raysim._clients.training.per_layer_optimizer import ByLayer
+from raysim._core.interfaces import Optimizer
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, NonNegative, at_round
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 __getattr__ = old_names.names(__name__)

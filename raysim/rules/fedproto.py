@@ -10,19 +10,19 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.channel.channel import Message
-from raysim.channel.clients import Clients
-from raysim.core.plugin import ConfigError, NonNegative
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import loss
-from raysim.network.scores import Scores, labels_of
-from raysim.network.view import Net
-from raysim.rule import Kept, Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network.classifier_outputs import Scores, labels_of
+from raysim._clients.neural_network.client_view import Net
+from raysim._clients.rule_loss import loss
+from raysim._core.plugin import ConfigError, NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.channel import Message
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Kept, Rule
 from raysim.rules.local_only import begun
 
 if TYPE_CHECKING:
-    from raysim.experiment import Experiment
+    from raysim._exchange.experiment_protocol import Experiment
 
 MARGIN = 10.0  # by which classes that a client lacks score below all others; a finite one keeps losses finite
 

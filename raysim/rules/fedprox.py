@@ -7,12 +7,12 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.plugin import NonNegative
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.terms import proximal
+from raysim._clients.cohort import Cohort
+from raysim._clients.regularisers import proximal
+from raysim._core.interfaces import Optimizer
+from raysim._core.plugin import NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -7,12 +7,12 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, Count
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
+from raysim._clients.cohort import Cohort
+from raysim._core.interfaces import Optimizer
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, Count
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -8,18 +8,18 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.local import Local
-from raysim.core.optimizer_calls import (
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network.client_view import Net
+from raysim._clients.rule_loss import Each, loss
+from raysim._clients.training.single_steps import single_steps
+from raysim._core.interfaces import Optimizer
+from raysim._core.local_training import Local
+from raysim._core.optimizer_calls import (
     initial_state,
 )
-from raysim.core.plugin import ConfigError, NonNegative
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import Each, loss
-from raysim.engine.training.single_steps import single_steps
-from raysim.network.view import Net
+from raysim._core.plugin import ConfigError, NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.label_shifts import shifted_loss
 from raysim.rules.local_checks import require_gradients, require_one_memory

@@ -9,13 +9,13 @@ from typing import ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Topology
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, Count, CountOrZero
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._core.interfaces import Topology
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, Count, CountOrZero
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.client_models import adapt, average_all, begin, kept, observed_mean, own
 from raysim.rules.local_checks import training_loss
 

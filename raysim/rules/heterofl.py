@@ -10,15 +10,15 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.kinds import Kind, ModelWithKinds, Width, widths_of
-from raysim.core.plugin import ConfigError
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import Each, RuleLoss, loss
-from raysim.network.running_statistics import row_of
-from raysim.network.scores import Scores
-from raysim.network.view import Net
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network.classifier_outputs import Scores
+from raysim._clients.neural_network.client_view import Net
+from raysim._clients.neural_network.running_statistics import row_of
+from raysim._clients.rule_loss import Each, RuleLoss, loss
+from raysim._core.client_kinds import Kind, ModelWithKinds, Width, widths_of
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -11,22 +11,22 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.channel.transforms import Compressor, contraction
-from raysim.clock.group_clocks import Link
-from raysim.clock.kinds import SecondsOrZero
-from raysim.core.interfaces import Optimizer
-from raysim.core.local import Local
-from raysim.core.machine import vectors
-from raysim.core.named import with_labels
-from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
-from raysim.core.server import Server
-from raysim.core.warning_categories import TrainingWarning
-from raysim.engine.cohort import Cohort
-from raysim.engine.table import Table
-from raysim.engine.training.local_training import weighted_sum
-from raysim.experiment import Experiment
-from raysim.rule import ClientGroups, Rule
+from raysim._clients.broadcast_table import Table
+from raysim._clients.cohort import Cohort
+from raysim._clients.training.local_training import weighted_sum
+from raysim._core.by_client_name import with_labels
+from raysim._core.interfaces import Optimizer
+from raysim._core.local_training import Local
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import ConfigError, Count, CountOrZero, Positive
+from raysim._core.server import Server
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.transforms import Compressor, contraction
+from raysim._exchange.clock.base_classes import SecondsOrZero
+from raysim._exchange.clock.group_clocks import Link
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import ClientGroups, Rule
 from raysim.rules.averaging import Weighting, local_update
 
 
@@ -145,10 +145,10 @@ class Hierarchical(Rule):
         active_K = weight_G.nonzero()[:, 0]
         change_KP = models_GP[active_K].sub_(start_P)
         if server.round + 1 < kept["due"]:
-            x_P = vectors.add(top_P, weighted_sum(change_KP, share_G[active_K]))
+            x_P = large_vectors.add(top_P, weighted_sum(change_KP, share_G[active_K]))
             return server.at(x_P, **kept | {"top": top_P, "models": models_GP, "weights": weight_G})
         change_KP = groups.send_up(change_KP, active_K.numpy(), link, self.uplink)
-        gradient_P = vectors.negative(weighted_sum(change_KP, share_G[active_K]))
+        gradient_P = large_vectors.negative(weighted_sum(change_KP, share_G[active_K]))
         after = replace(server, x_P=top_P).step(self.server, gradient_P)
         start_P = groups.send_down(after.x_P, link, self.downlink)
         begun = self._start_state(replace(after, round=after.round + 1), start_P, groups.group_N)

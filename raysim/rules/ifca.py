@@ -8,10 +8,10 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.plugin import Count
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
+from raysim._clients.cohort import Cohort
+from raysim._core.plugin import Count
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighting
 from raysim.rules.clustered import Clustered
 

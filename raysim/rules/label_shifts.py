@@ -9,9 +9,9 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.core.plugin import ConfigError
-from raysim.network.scores import labels_of
-from raysim.network.view import Net
+from raysim._clients.neural_network.classifier_outputs import labels_of
+from raysim._clients.neural_network.client_view import Net
+from raysim._core.plugin import ConfigError
 
 SURE = 15.0
 """With this logit for the label and its negative for all others, cross-entropy has no gradient in float32."""

@@ -12,16 +12,16 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.channel.encoding import FLOAT
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, Count, NonNegative, Positive
-from raysim.core.server import Server
-from raysim.core.warning_categories import TrainingWarning
-from raysim.engine.cohort import Cohort, Table
-from raysim.engine.terms import Pull, Term, proximal
-from raysim.experiment import Experiment
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort, Table
+from raysim._clients.regularisers import Pull, Term, proximal
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, Count, NonNegative, Positive
+from raysim._core.server import Server
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.encoding import FLOAT
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, observed_mean, own
 from raysim.rules.local_checks import training_loss
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, at_round
-from raysim.engine.formulas import is_plain, keeps_state, needs_loss
+from raysim._clients.optimizer_formulas import is_plain, keeps_state, needs_loss
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, at_round
 
 
 def require_one_gradient(rule: str, local: Local) -> None:

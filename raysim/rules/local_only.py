@@ -8,11 +8,11 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.channel import Message
-from raysim.channel.clients import Clients
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._core.server import Server
+from raysim._exchange.channel.channel import Message
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 
 
 @dataclass(frozen=True)

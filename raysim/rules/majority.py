@@ -9,19 +9,19 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim.channel.abstaining import abstaining, innermost
-from raysim.channel.channel import Message
-from raysim.channel.clients import Clients
-from raysim.channel.encoding import FLOAT
-from raysim.channel.transforms import Compressor
-from raysim.core import streams
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, Rate, Schedule, at_round, shown
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import is_plain
-from raysim.experiment import Experiment
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import is_plain
+from raysim._core import streams
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, Rate, Schedule, at_round, shown
+from raysim._core.server import Server
+from raysim._exchange.channel.channel import Message
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.encoding import FLOAT
+from raysim._exchange.channel.sign_abstention import abstaining, innermost
+from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import Rule
 from raysim.rules.local_checks import require_one_gradient
 
 

@@ -8,14 +8,14 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.local import Local
-from raysim.core.plugin import BelowOne, ConfigError, Rate, at_round
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import as_sgd
-from raysim.engine.terms import Term, correction
-from raysim.engine.training.arithmetic import is_zero
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import as_sgd
+from raysim._clients.regularisers import Term, correction
+from raysim._clients.training.row_arithmetic import is_zero
+from raysim._core.local_training import Local
+from raysim._core.plugin import BelowOne, ConfigError, Rate, at_round
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -8,13 +8,13 @@ from typing import Any, ClassVar
 from torch import Tensor
 from torch.nn import functional as F
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.plugin import NonNegative, Positive
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import Frozen, loss
-from raysim.network.view import Net
+from raysim._clients.cohort import Cohort
+from raysim._clients.neural_network.client_view import Net
+from raysim._clients.rule_loss import Frozen, loss
+from raysim._core.interfaces import Optimizer
+from raysim._core.plugin import NonNegative, Positive
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 
 

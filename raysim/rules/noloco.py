@@ -9,17 +9,17 @@ import numpy as np
 import torch
 from pydantic import Field
 
-from raysim.channel.clients import Clients
-from raysim.channel.encoding import FLOAT
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
-from raysim.core.interfaces import Topology
-from raysim.core.local import Local
-from raysim.core.plugin import BelowOne, ConfigError, Rate, at_round
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.training.arithmetic import add
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.training.row_arithmetic import add
+from raysim._core.interfaces import Topology
+from raysim._core.local_training import Local
+from raysim._core.plugin import BelowOne, ConfigError, Rate, at_round
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.encoding import FLOAT
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, kept, observed_mean, own
 from raysim.rules.gossip import keep_change
 from raysim.topologies.random_pairs import RandomPairs

@@ -7,16 +7,16 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.local import Local
-from raysim.core.optimizer_calls import (
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import keeps_state
+from raysim._clients.training.single_steps import single_steps
+from raysim._core.local_training import Local
+from raysim._core.optimizer_calls import (
     initial_state,
 )
-from raysim.core.plugin import ConfigError, NonNegative
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import keeps_state
-from raysim.engine.training.single_steps import single_steps
+from raysim._core.plugin import ConfigError, NonNegative
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.local_checks import require_gradients
 

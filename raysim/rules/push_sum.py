@@ -8,12 +8,12 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Topology
-from raysim.core.local import Local
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._core.interfaces import Topology
+from raysim._core.local_training import Local
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, own
 
 WEIGHT = "push_weight"  # rows [C, 1]

@@ -8,14 +8,14 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.common.norms import rescaled
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, NonNegative, Positive
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import keeps_state, needs_loss
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import keeps_state, needs_loss
+from raysim._core.common.norms import rescaled
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, NonNegative, Positive
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 
 TINY = 1e-10  # added to losses, as in the authors' code, since 0^(q-1) is undefined for q < 1
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from raysim.core.layers import Group
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, schedules_in, shown
-from raysim.core.traits import trait
-from raysim.engine.cohort import ONE_STEP_SIZE
-from raysim.engine.formulas import needs_loss
-from raysim.experiment import Experiment
-from raysim.rule import Rule
+from raysim._clients.cohort import ONE_STEP_SIZE
+from raysim._clients.optimizer_formulas import needs_loss
+from raysim._core.layer_settings import Group
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, schedules_in, shown
+from raysim._core.traits import trait
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import Rule
 from raysim.rules.asynchronous import Asynchronous
 
 

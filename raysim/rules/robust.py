@@ -7,11 +7,11 @@ from typing import ClassVar
 
 import torch
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Aggregator, Optimizer
-from raysim.core.local import Local
-from raysim.core.server import Server
-from raysim.rule import Rule
+from raysim._core.interfaces import Aggregator, Optimizer
+from raysim._core.local_training import Local
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.averaging import local_update
 
 

@@ -11,16 +11,16 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.channel import Message
-from raysim.channel.clients import Clients
-from raysim.core import streams
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import keeps_state, needs_loss
-from raysim.engine.terms import Term, correction
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import keeps_state, needs_loss
+from raysim._clients.regularisers import Term, correction
+from raysim._core import streams
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.channel import Message
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 
 
 @dataclass(frozen=True)

@@ -8,16 +8,16 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, Rate, at_round
-from raysim.core.server import Server
-from raysim.engine.client_state import add_to_kept, read_kept
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import keeps_state, needs_loss
-from raysim.engine.rows.elementwise import combine
-from raysim.engine.terms import correction
-from raysim.rule import Rule
+from raysim._clients.client_state import add_to_kept, read_kept
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import keeps_state, needs_loss
+from raysim._clients.regularisers import correction
+from raysim._clients.rows.elementwise import combine
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, Rate, at_round
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.alignment import full_gradient
 
 

@@ -8,13 +8,13 @@ from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._core.interfaces import Optimizer
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 
 
 @dataclass(frozen=True)

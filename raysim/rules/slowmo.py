@@ -8,9 +8,9 @@ from typing import Any, ClassVar
 import numpy as np
 import torch
 
-from raysim.channel.clients import Clients
-from raysim.core.plugin import BelowOne, Positive
-from raysim.core.server import Server
+from raysim._core.plugin import BelowOne, Positive
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
 from raysim.rules.averaging import Weighted, Weighting, local_update
 
 

@@ -9,16 +9,16 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.channel.over_senders import OverSenders
-from raysim.channel.transforms import Compressor, InBasis
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import is_plain
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, NonNegative, Probability, Rate, at_round
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.sparse_mean import OverSenders
+from raysim._exchange.channel.transforms import Compressor, InBasis
+from raysim._exchange.rule import Rule
 from raysim.compressors import DCT, Bins, Feedback, TileTopK
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, NonNegative, Probability, Rate, at_round
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import is_plain
-from raysim.rule import Rule
 from raysim.rules.averaging import local_update
 from raysim.rules.local_checks import require_one_gradient
 

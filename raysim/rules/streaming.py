@@ -12,19 +12,19 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.channel.at_server.ring_sums import Encoded
-from raysim.channel.channel import Message
-from raysim.channel.clients import Clients
-from raysim.channel.named_shapes import NamedShapes
-from raysim.channel.sender import Sender
-from raysim.channel.transforms import Compressor
-from raysim.core.local import Local
-from raysim.core.machine import vectors
-from raysim.core.plugin import BelowOne, ConfigError, Count, CountOrZero, Rate, at_round
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import keeps_state
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import keeps_state
+from raysim._core.local_training import Local
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import BelowOne, ConfigError, Count, CountOrZero, Rate, at_round
+from raysim._core.server import Server
+from raysim._exchange.channel.at_server.all_reduce_rounding import Encoded
+from raysim._exchange.channel.channel import Message
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.named_shapes import NamedShapes
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.transforms import Compressor
+from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, own
 
 Fragment = Sequence[slice]
@@ -106,9 +106,11 @@ class StreamingDiLoCo(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """For each fragment: workers send its change, and receive its new value."""
         begin(clients, server)
-        x_P, lr = vectors.copy(server.x_P), at_round(self.lr, server.round)
+        x_P, lr = large_vectors.copy(server.x_P), at_round(self.lr, server.round)
         velocity_P = (
-            vectors.copy(server.state["velocity"]) if "velocity" in server.state else vectors.zeros(x_P)
+            large_vectors.copy(server.state["velocity"])
+            if "velocity" in server.state
+            else large_vectors.zeros(x_P)
         )
         for turn, fragment in enumerate(deal_layers(clients.columns, self.fragments)):
             x_K = _take_fragment(x_P, fragment)
@@ -119,8 +121,8 @@ class StreamingDiLoCo(Rule):
             )
             if self.delay:
                 clients.run(train_on, self, turn)
-            velocity_K = vectors.add(change_K, _take_fragment(velocity_P, fragment), self.momentum)
-            x_K = vectors.add(x_K, vectors.add(change_K, velocity_K, self.momentum), -lr)
+            velocity_K = large_vectors.add(change_K, _take_fragment(velocity_P, fragment), self.momentum)
+            x_K = large_vectors.add(x_K, large_vectors.add(change_K, velocity_K, self.momentum), -lr)
             for row_P, value_K in ((x_P, x_K), (velocity_P, velocity_K)):
                 for part, value in zip(fragment, _cut(value_K, fragment), strict=True):
                     row_P[part] = value

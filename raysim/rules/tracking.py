@@ -8,14 +8,14 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from raysim.channel.clients import Clients
-from raysim.core.interfaces import Topology
-from raysim.core.local import Local
-from raysim.core.plugin import ConfigError
-from raysim.core.server import Server
-from raysim.engine.cohort import Cohort
-from raysim.engine.formulas import is_plain
-from raysim.rule import Rule
+from raysim._clients.cohort import Cohort
+from raysim._clients.optimizer_formulas import is_plain
+from raysim._core.interfaces import Topology
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.rule import Rule
 from raysim.rules.client_models import begin, kept, observed_mean, own, start_from
 from raysim.rules.local_checks import require_one_gradient
 

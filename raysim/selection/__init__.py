@@ -1,10 +1,10 @@
 """Selection: which clients take part in a round.
 
 ``selection.py`` has the base class, ``pool.py`` what a selection sees, ``history.py`` what the server remembers for it,
-and ``chosen.py`` checks what it returns. To add a method, write a file here and add its name below.
+and ``chosen_ids.py`` checks what it returns. To add a method, write a file here and add its name below.
 """
 
-from raysim.core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints
 from raysim.selection.by_size import BySize
 from raysim.selection.oort import Oort
 from raysim.selection.poisson import Poisson

@@ -9,7 +9,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.core.plugin import ConfigError, shown
+from raysim._core.plugin import ConfigError, shown
 
 _BEFORE_ANY = {
     "times": np.int32(0),

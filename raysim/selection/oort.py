@@ -11,9 +11,9 @@ from typing import Annotated, Any, ClassVar
 import numpy as np
 from pydantic import Field
 
-from raysim.clock.kinds import Seconds
-from raysim.core.plugin import Count, NonNegative, Probability
-from raysim.core.warning_categories import TrainingWarning
+from raysim._core.plugin import Count, NonNegative, Probability
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.clock.base_classes import Seconds
 from raysim.selection.pool import Pool
 from raysim.selection.selection import Selection
 

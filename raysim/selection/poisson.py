@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from raysim.engine.private.draws import poisson_batch
+from raysim._clients.dpsgd.batches_and_noise import poisson_batch
 from raysim.selection.pool import Pool
 from raysim.selection.selection import Selection
 

@@ -10,13 +10,13 @@ from typing import Any, Literal
 import numpy as np
 from torch import Tensor
 
-from raysim.clock.kinds import SECOND
-from raysim.core import streams
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import PrivacyWarning
+from raysim._core import streams
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import PrivacyWarning
+from raysim._exchange.clock.base_classes import SECOND
 from raysim.selection import history
-from raysim.selection.chosen import Roll, numbers_of, require_available
-from raysim.selection.reach import Reach, by_weight
+from raysim.selection.chosen_ids import Roll, numbers_of, require_available
+from raysim.selection.reachable_clients import Reach, by_weight
 
 UNCOVERED = (
     "Simulation.selection reads the clients' losses, which reach the server without noise and decide who trains. The "

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from raysim.core.plugin import ConfigError, Count
+from raysim._core.plugin import ConfigError, Count
 from raysim.selection.pool import Pool
 from raysim.selection.selection import Selection
 

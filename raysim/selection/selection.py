@@ -6,8 +6,8 @@ import inspect
 from collections.abc import Iterable
 from typing import Any, ClassVar
 
-from raysim.core.callable_parts import Called, called_without_fields
-from raysim.core.plugin import Plugin
+from raysim._core.callable_components import Called, called_without_fields
+from raysim._core.plugin import Plugin
 from raysim.selection.pool import Pool
 
 

@@ -3,8 +3,8 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim.core.common.name_hints import add_hints
-from raysim.core.interfaces import Topology
+from raysim._core.common.name_hints import add_hints
+from raysim._core.interfaces import Topology
 from raysim.topologies.complete import Complete
 from raysim.topologies.explicit import ExplicitMixing
 from raysim.topologies.exponential import OnePeerExponential, StaticExponential

@@ -8,8 +8,8 @@ from typing import ClassVar
 import numpy as np
 from scipy.sparse import csr_array
 
-from raysim.core.interfaces import Topology
-from raysim.core.plugin import ConfigError
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import ConfigError
 from raysim.topologies.weights import kept
 
 MOST = 5000

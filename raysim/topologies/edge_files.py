@@ -10,15 +10,15 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raysim.core.plugin import ConfigError, DataError, shown
-from raysim.core.warning_categories import DataWarning
-from raysim.files.file_paths import are_paths_ruled, existing, matching_paths, whole
-from raysim.files.tables.dialect import ABOVE, SEPARATORS, Record, filled_positions
-from raysim.files.tables.names import folded
-from raysim.files.tables.numerals import is_number
-from raysim.files.text_files import decode_text
+from raysim._core.files.file_paths import are_paths_ruled, existing, matching_paths, whole
+from raysim._core.files.tables.dialect import ABOVE, SEPARATORS, Record, filled_positions
+from raysim._core.files.tables.name_matching import folded
+from raysim._core.files.tables.number_parsing import is_number
+from raysim._core.files.text_files import decode_text
+from raysim._core.plugin import ConfigError, DataError, shown
+from raysim._core.user_code.import_paths import experiment_folders
+from raysim._core.warning_categories import DataWarning
 from raysim.topologies.edge_lists import DIRECTED, MOST, Edges, edges_of
-from raysim.user_code.import_paths import experiment_folders
 
 Rows = list[list[str]]
 

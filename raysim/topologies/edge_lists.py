@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from raysim import old_names
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import DataWarning
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import DataWarning
 
 __getattr__ = old_names.names(__name__)
 

@@ -10,9 +10,9 @@ from typing import Any
 import numpy as np
 from scipy.sparse import csr_array, issparse
 
-from raysim.core.interfaces import Topology
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import DataWarning
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import DataWarning
 from raysim.topologies.weights import read_only
 
 TOLERANCE = 1e-6

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from scipy.sparse import csr_array
 
-from raysim.core.interfaces import Topology
+from raysim._core.interfaces import Topology
 from raysim.topologies.weights import circulant, kept
 
 

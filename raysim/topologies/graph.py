@@ -13,11 +13,11 @@ from typing import Any
 import numpy as np
 from scipy.sparse import csr_array
 
-from raysim.core.interfaces import Topology
-from raysim.core.named import ClientNames
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import DataWarning
-from raysim.files.tables.names import natural_order
+from raysim._core.by_client_name import ClientNames
+from raysim._core.files.tables.name_matching import natural_order
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import DataWarning
 from raysim.topologies.edge_files import edges_in_file
 from raysim.topologies.edge_lists import Node, edges_of
 from raysim.topologies.weights import metropolis, read_only

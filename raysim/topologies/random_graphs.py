@@ -13,9 +13,9 @@ import numpy as np
 from pydantic import Field
 from scipy.sparse import csr_array
 
-from raysim.core import streams
-from raysim.core.interfaces import Topology
-from raysim.core.plugin import ConfigError, Count, CountOrZero
+from raysim._core import streams
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import ConfigError, Count, CountOrZero
 from raysim.topologies.weights import kept, metropolis
 
 TRIES = 30

@@ -8,9 +8,9 @@ from typing import ClassVar
 import numpy as np
 from scipy.sparse import csr_array
 
-from raysim.core import streams
-from raysim.core.interfaces import Topology
-from raysim.core.plugin import CountOrZero
+from raysim._core import streams
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import CountOrZero
 
 
 @dataclass(frozen=True)

@@ -9,9 +9,9 @@ import numpy as np
 import torch
 from scipy.sparse import csr_array
 
-from raysim.core import streams
-from raysim.core.interfaces import Topology
-from raysim.core.plugin import ConfigError, Count, CountOrZero
+from raysim._core import streams
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import ConfigError, Count, CountOrZero
 
 MOST, MOST_LINKS = 50_000, 25_000_000
 DRAWN = 1 << 23  # numbers per draw

@@ -11,9 +11,9 @@ import math
 import numpy as np
 from scipy.sparse import csr_array
 
-from raysim.core import streams
-from raysim.core.interfaces import Topology
-from raysim.core.plugin import ConfigError
+from raysim._core import streams
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import ConfigError
 
 DENSE = 2000
 """The largest number of clients for which β is computed from a dense matrix."""

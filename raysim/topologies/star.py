@@ -8,7 +8,7 @@ from typing import ClassVar
 import numpy as np
 from scipy.sparse import csr_array
 
-from raysim.core.interfaces import Topology
+from raysim._core.interfaces import Topology
 from raysim.topologies.weights import kept, metropolis
 
 

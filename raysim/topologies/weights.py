@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 from scipy.sparse import csr_array
 
-from raysim.engine.machine import memory
+from raysim._clients.hardware import memory_estimate
 
 Maker = Callable[..., csr_array]
 
@@ -54,7 +54,7 @@ def circulant(clients: int, offsets: Iterable[int]) -> csr_array:
     """
     offset_D = np.unique(np.fromiter(offsets, np.int64) % clients)
     what = f"The mixing matrix of {clients:,} clients with {len(offset_D)} weights each"
-    memory.require(what, 40.0 * clients * len(offset_D), "Use fewer clients.")
+    memory_estimate.require(what, 40.0 * clients * len(offset_D), "Use fewer clients.")
     column_ND = np.sort((np.arange(clients)[:, None] - offset_D) % clients, axis=1)
     start = np.arange(clients + 1) * len(offset_D)
     weight = np.full(column_ND.size, 1 / len(offset_D))

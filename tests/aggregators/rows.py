@@ -2,7 +2,7 @@
 
 import torch
 
-from raysim.core import streams
+from raysim._core import streams
 
 KEY = streams.key(11, "aggregate")
 

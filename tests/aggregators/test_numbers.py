@@ -9,8 +9,8 @@ import scipy.optimize
 import torch
 
 import raysim as rs
+from raysim._core import streams
 from raysim.aggregators.krum import squares
-from raysim.core import streams
 from tests.aggregators.rows import KEY, combined, rows
 
 SHAPES = [(1, 7), (2, 5), (5, 1), (8, 13), (9, 40), (30, 3)]

@@ -6,9 +6,9 @@ import numpy as np
 import torch
 
 import raysim as rs
-from raysim.core import streams
-from raysim.runtime.conduct import coordinator_of
-from tests.experiments import digits
+from raysim._coordinator.run_driver import coordinator_of
+from raysim._core import streams
+from tests.support.experiments import digits
 
 CLIENTS, SIZE = 13, 8
 ATTACKS = {
@@ -33,7 +33,7 @@ class Heard:
 
     ids: np.ndarray
     parts: list[torch.Tensor]
-    clients: rs.channel.clients.Clients
+    clients: rs.parts.Clients
 
     @property
     def rows(self):

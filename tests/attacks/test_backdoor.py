@@ -9,8 +9,8 @@ import pytest
 import torch
 
 import raysim as rs
+from raysim._report import units
 from raysim.attacks import Backdoor, Scale
-from raysim.report import units
 from raysim.tuning import sweep
 
 RNG = np.random.default_rng(0)

@@ -11,9 +11,9 @@ from torch.utils.data import TensorDataset
 import raysim as rs
 from raysim.attacks import Backdoor, During, LabelFlip, Mimic, Scale, SignFlip
 from raysim.parts import Attack, Hostile
-from tests import laws
 from tests.attacks.heard import ATTACKS, received, some
-from tests.experiments import digits, same, stop_after
+from tests.support import invariants
+from tests.support.experiments import digits, same, stop_after
 
 SHOT = (During(Backdoor((7,)), 2, 2, joins=True), During(Scale((7,), 8.0), 2, 2))
 DEVICES = rs.Devices(speed=rs.devices.LogNormal(sigma=1.0))
@@ -132,12 +132,12 @@ def test_asynchronous_clients_attack_if_they_began_in_these_rounds(buffer, tmp_p
     attacks = (table["round"] - table["staleness"]).between(2, 3)
     assert attacks.any()
     assert attacks.equals(table["update_norm"] == 0)
-    laws.assert_same_everywhere(sim.replaced(uplink=[During(Backdoor(1.0), 2, 5)]), tmp_path)
+    invariants.assert_same_everywhere(sim.replaced(uplink=[During(Backdoor(1.0), 2, 5)]), tmp_path)
 
 
 def test_resume_and_hosts(tmp_path, monkeypatch):
     sim = digits(uplink=SHOT)
-    laws.assert_same_everywhere(sim, tmp_path)
+    invariants.assert_same_everywhere(sim, tmp_path)
     with monkeypatch.context() as patch:
         stop_after(patch, 1)
         sim.run(tmp_path / "run")

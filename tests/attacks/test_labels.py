@@ -4,12 +4,12 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.core.interfaces import Dataset
-from raysim.core.losses import CrossEntropy, SquaredError
-from raysim.engine.round_plan import Shards
+from raysim._clients.round_plan import Shards
+from raysim._core.interfaces import Dataset
+from raysim._core.losses import CrossEntropy, SquaredError
 from raysim.rules.averaging import local_update
 from tests.attacks.heard import hostile_of, received, some
-from tests.experiments import arrays
+from tests.support.experiments import arrays
 
 SWAP = (1, 0, 2)  # of three classes, the first two
 

@@ -7,13 +7,13 @@ import pytest
 import torch
 
 import raysim as rs
+from raysim._coordinator.invariants.run_rounds import play
+from raysim._coordinator.prepare import prepare
+from raysim._coordinator.worker_group import LocalFleet
 from raysim.rules.averaging import local_update
-from raysim.runtime.actors.local_fleet import LocalFleet
-from raysim.runtime.laws.playing import play
-from raysim.runtime.prepare import prepare
-from tests import laws
 from tests.attacks.heard import ATTACKS, SENT, SIZE, honest_and_received, hostile_of, pattern, received, some
-from tests.hosts import Hosts
+from tests.support import invariants
+from tests.support.workers import Hosts
 
 
 def noisy(name, **changes):
@@ -205,4 +205,4 @@ def test_bits_do_not_depend_on_hosts():
     sim = some(*hostile, rule=rs.rules.Scaffold(), rounds=4)
     ready = prepare(sim)
     one, two = (play(ready, fleet) for fleet in (LocalFleet(ready.setup), Hosts(ready.setup, 2)))
-    laws.assert_same(one, two)
+    invariants.assert_same(one, two)

@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from tests.workers import few
+from tests.support.personal_models import few
 
 a, r = rs.attacks, rs.rules
 

@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.service.conftest import laptop  # noqa: F401 (a fixture)
+from tests.tools.submit.conftest import laptop  # noqa: F401 (a fixture)
 
 
 @pytest.fixture

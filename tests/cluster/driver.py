@@ -11,13 +11,13 @@ from pathlib import Path
 import numpy as np
 
 import raysim as rs
-from raysim.report.events import RoundDone
+from raysim._report.events import RoundDone
 from tests.cluster.fake_cloud import SAID, lose, raylet_of
 from tests.cluster.launchers import FOLDER
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 if os.environ.get("RAYSIM_TEST_NO_LINES"):  # as between machines, though the nodes of this test are on one
-    from raysim.runtime.actors.transport import Line
+    from raysim._actors.transport import Line
 
     def refuse(*_):
         raise OSError

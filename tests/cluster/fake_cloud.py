@@ -11,7 +11,7 @@ from pathlib import Path
 import yaml
 
 from tests.cluster.launchers import launcher, workers
-from tests.processes import family, kill
+from tests.support.processes import family, kill
 
 IP = "127.0.0.2"  # loopback that Ray does not replace by the machine's own address
 HEAD = "f" * 51 + "00000"  # what the fake provider calls the head

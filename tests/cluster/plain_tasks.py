@@ -11,7 +11,7 @@ import time
 
 import ray
 
-from raysim.runtime.cluster import local_ray
+from raysim._actors.cluster import local_ray
 
 CALLS = 12
 

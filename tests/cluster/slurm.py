@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.launchers import FOLDER
-from tests.processes import until
+from tests.support.processes import until
 
 CONFIG = """
 ClusterName=test

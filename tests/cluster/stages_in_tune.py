@@ -13,14 +13,14 @@ import time
 
 from ray import tune
 
-from raysim.runtime.cluster import local_ray
+from raysim._actors.cluster import local_ray
 
 WIDTH, STAGES = 4, 6
 
 
 class Sleeper(tune.Trainable):
     def setup(self, config):
-        importlib.import_module("raysim.runtime.conduct")  # as any trial must
+        importlib.import_module("raysim._coordinator.run_driver")  # as any trial must
 
     def reset_config(self, new_config):
         return True

@@ -81,7 +81,7 @@ def test_workers_watch_their_cloud_and_start_without_the_libraries_of_the_image(
 
 HEAD = """
 import subprocess, sys, ray
-from raysim.runtime.cluster import local_ray, ray_internals
+from raysim._actors.cluster import local_ray, ray_internals
 local_ray.start()
 at_work = ray.remote(num_cpus=1)(type("Busy", (), {"ask": lambda self: 1})).remote()
 ray.get(at_work.ask.remote())

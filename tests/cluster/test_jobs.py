@@ -14,12 +14,12 @@ from pathlib import Path
 import pandas as pd
 import pytest
 
-from raysim.service import states
+from raysim._tools.submit import run_states
 from tests.cluster import tripwire
 from tests.cluster.fake_cloud import FakeCloud, aws_types, lose, raylet_of
 from tests.cluster.work import LR, ROUNDS, Work, held
-from tests.commands import call
-from tests.processes import alive, kill, until
+from tests.support.commands import call
+from tests.support.processes import alive, kill, until
 
 pytestmark = [
     pytest.mark.ray,
@@ -105,7 +105,7 @@ class Job:
             "submit", self.work.file, "--code", self.code, "--storage", f"{protocol}{bucket}"
         ).strip()
         self.folder = self.work.folder = bucket / id
-        self.laptop.until(id, states.RUNNING, seen=lambda _: (self.home / "held").exists())
+        self.laptop.until(id, run_states.RUNNING, seen=lambda _: (self.home / "held").exists())
         return id
 
     def note_ended(self):
@@ -180,10 +180,10 @@ def stopped(job):
         job.laptop("stop", id)
         until(lambda: "stopping" in job.laptop("logs", id))
         (job.home / "held").unlink()
-        job.laptop.until(id, states.STOPPED)
+        job.laptop.until(id, run_states.STOPPED)
         job.note_ended()
         job.laptop("submit", "--resume", id, "--code", job.code)
-        job.laptop.until(f"{id}.2", states.FINISHED)
+        job.laptop.until(f"{id}.2", run_states.FINISHED)
 
 
 def other_cluster(job):
@@ -192,7 +192,7 @@ def other_cluster(job):
     job.note_ended()
     with job.cloud(dashboard=True):
         id = job.laptop("submit", "--resume", f"file://{job.folder}", "--code", job.code).strip()
-        job.laptop.until(id, states.FINISHED)
+        job.laptop.until(id, run_states.FINISHED)
 
 
 CELLS = [

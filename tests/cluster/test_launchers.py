@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 import yaml
 
-from raysim.runtime.cluster import capacity, node_facts
+from raysim._actors.cluster import capacity, node_facts
 from tests.cluster.launchers import CLOUDS, FOLDER, RAY_UP, STARTS, comment, launcher, prepared, text, workers
 
 MARKET = "ray.io/market-type"
@@ -188,7 +188,7 @@ def test_the_manual_installs_on_the_laptop_what_setup_installs_on_the_head():
 
 
 def test_the_manuals_commands_exist():
-    from raysim.cli import jobs
+    from raysim._tools.cli import jobs
 
     block = (
         MANUAL.read_text().split("## Run on AWS, Google Cloud or Azure")[1].split("```sh")[1].split("```")[0]

@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.runtime.jobs.reporting import report_job
-from raysim.runtime.jobs.runner import PoolRunner
-from raysim.runtime.processes import Hardware
+from raysim._jobs.event_reporting import report_job
+from raysim._jobs.hardware_description import Hardware
+from raysim._jobs.runner import PoolRunner
 from tests.cluster.fake_cloud import SAID, FakeCloud, node_type
 
 RUN, CLUSTER = 4e9, 1.5e9  # bytes

@@ -10,9 +10,9 @@ import pytest
 import torch
 import yaml
 
-from tests import rehearsal
 from tests.cluster.fake_cloud import STORE, FakeCloud, node_type
 from tests.cluster.work import LR, RAYSIM
+from tests.support import fake_cuda
 
 pytestmark = [
     pytest.mark.ray,
@@ -44,7 +44,7 @@ def run_job(command, tree, home, monkeypatch, gpus=0, started=0):
     """Return what the command says, and how many machines the cloud has had."""
     if gpus and not torch.__version__.startswith("2.13.0+cpu"):
         pytest.skip("needs the simulated GPU")
-    for name, value in rehearsal.environment().items() if gpus else ():
+    for name, value in fake_cuda.environment().items() if gpus else ():
         monkeypatch.setenv(name, value)
     resources = {"CPU": 4 if gpus else 1, "GPU": gpus, "object_store_memory": STORE}
     (home / "job.yaml").write_text(yaml.safe_dump(BASE | tree, sort_keys=False))
@@ -54,7 +54,7 @@ def run_job(command, tree, home, monkeypatch, gpus=0, started=0):
         while started and there.run(MACHINES) < started:
             pass
         words = [RAYSIM, command, "job.yaml", "placement.address=auto", "--folder", f"file://{home}/runs"]
-        head = {name: value for name, value in there.env.items() if name != rehearsal.GPUS}
+        head = {name: value for name, value in there.env.items() if name != fake_cuda.GPUS}
         done = subprocess.run(words, env=head, cwd=home, capture_output=True, text=True, timeout=900)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout + done.stderr, there.run(MACHINES)

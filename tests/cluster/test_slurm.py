@@ -4,10 +4,10 @@ import time
 
 import pytest
 
-from raysim.stored import checkpoint
+from raysim._experiment.storage import checkpoint
 from tests.cluster import slurm as daemons
 from tests.cluster.work import Work
-from tests.processes import until
+from tests.support.processes import until
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
 

@@ -5,11 +5,11 @@ import shutil
 
 import pytest
 
-from raysim.service import states
+from raysim._tools.submit import run_states
 from tests.cluster import tripwire
 from tests.cluster.fake_cloud import FakeCloud, aws_types
 from tests.cluster.work import HALF, Work
-from tests.processes import until
+from tests.support.processes import until
 
 pytestmark = [
     pytest.mark.ray,
@@ -41,7 +41,7 @@ def test_a_sweep_waits_stops_resumes_and_is_fetched_and_so_is_a_probe(
     (home / "armed").write_text(str(3 * HALF))  # in the second trial
     submit = ["submit", "work.yaml", "--code", ".", "--storage", f"file://{tmp_path}/bucket"]
     id = laptop(*submit).strip()
-    laptop.until(id, states.WAITING, seen=lambda run: "did not start" in run.facts.get("text", ""))
+    laptop.until(id, run_states.WAITING, seen=lambda run: "did not start" in run.facts.get("text", ""))
     assert re.search("for the autoscaler.*needs 1 CPU.*InsufficientInstanceCapacity", laptop("status", id))
     (home / "sold_out").unlink()
 
@@ -50,7 +50,7 @@ def test_a_sweep_waits_stops_resumes_and_is_fetched_and_so_is_a_probe(
     laptop("stop", id)
     until(lambda: "stopping" in laptop("logs", id))
     (home / "held").unlink()
-    laptop.until(id, states.STOPPED)
+    laptop.until(id, run_states.STOPPED)
     work.folder = laptop("fetch", id).strip()
     assert "no result for 2 of 3 runs" in (work.project / work.folder / "best.yaml").read_text()
     assert laptop(*submit).strip() == id  # the download is no part of --code
@@ -70,7 +70,7 @@ def test_a_sweep_waits_stops_resumes_and_is_fetched_and_so_is_a_probe(
         "regimes", tmp_path / "probe", local=OWN | {"optimizer": {"name": "SGD", "lr": 0.3}}
     )  # whose data only the head has
     id = laptop("submit", probe.file, "--storage", tmp_path / "on_head").strip()
-    laptop.until(id, states.FINISHED)
+    laptop.until(id, run_states.FINISHED)
     assert "best learning rate" in laptop("logs", id)
     probe.folder = laptop("fetch", id).strip()
     probe.require_healthy_result()
@@ -79,7 +79,7 @@ def test_a_sweep_waits_stops_resumes_and_is_fetched_and_so_is_a_probe(
 IMPATIENT = """
 import json, os, sys
 import raysim as rs
-from raysim.runtime.cluster import reserving
+from raysim._actors.cluster import reserving
 from tests.tuning.parts import LR, tiny
 reserving.GROW, said = 6.0, []
 on = lambda **place: tiny(placement=rs.Placement(address=sys.argv[1], wait=1, **place))

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from raysim.stored import checkpoint, storage
+from raysim._experiment.storage import checkpoint, file_io
 from tests.cluster.fake_cloud import FakeCloud, aws_types, lose, pids_of, raylet_of
 from tests.cluster.work import HALF, WORK, Work, held
-from tests.processes import alive, family, kill, until
+from tests.support.processes import alive, family, kill, until
 
 pytestmark = [
     pytest.mark.ray,
@@ -150,7 +150,7 @@ def sigterm_on_one_machine(work, home):
 
 
 def status(folder):
-    return json.loads(storage.text(folder, "run.json"))
+    return json.loads(file_io.text(folder, "run.json"))
 
 
 def require_true_status(work, least):

@@ -12,10 +12,10 @@ import pandas as pd
 import yaml
 
 import raysim as rs
-from raysim.runtime.incremental import IncrementalRun
-from raysim.stored import storage
-from tests.experiments import same
-from tests.processes import family, kill, until
+from raysim._coordinator.incremental_run import IncrementalRun
+from raysim._experiment.storage import file_io
+from tests.support.experiments import same
+from tests.support.processes import family, kill, until
 
 RAYSIM = str(Path(sys.executable).with_name("raysim"))
 LR = "local.optimizer.lr"
@@ -95,7 +95,7 @@ class Work:
                 assert same(rs.Result.read(f"{self.folder}/{name}"), simulation.run(None))
         elif self.command == "regimes":
             here = rs.tuning.Regimes.from_yaml(text).run()
-            there = json.loads(storage.text(self.folder, "regimes.json"))
+            there = json.loads(file_io.text(self.folder, "regimes.json"))
             assert all(len(found.best) == 2 for found in here.findings.values())
             assert there["table"][1:] == [list(row) for row in here.printed().rows]
             assert there["text"] == here.text()
@@ -116,7 +116,7 @@ class Work:
                 alone = alone[: len(got)]
             # Only a stack rounds otherwise than a single run.
             pd.testing.assert_frame_equal(got, alone, check_exact="stack" not in self.name)
-        best = storage.text(self.folder, "best.yaml")
+        best = file_io.text(self.folder, "best.yaml")
         assert yaml.safe_load(best)["local"]["optimizer"]["lr"] == final[min(final)]
         assert ("Incomplete" in best) == bool(failed)
 

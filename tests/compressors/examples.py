@@ -1,11 +1,11 @@
 """All compressors, as the examples of each class."""
 
 import raysim as rs
-from raysim import spec
+from raysim._experiment import config
 
 c = rs.compressors
 
-EXAMPLES = {cls: spec.examples(cls) for cls in spec.classes(c.Compressor).values()}
+EXAMPLES = {cls: config.examples(cls) for cls in config.classes(c.Compressor).values()}
 ALL = [example for examples in EXAMPLES.values() for example in examples]
 RANDOM = (c.DPSign, c.Natural, c.QSGD, c.RandomK, c.StochasticSign, c.Ternary)
 

@@ -1,6 +1,6 @@
 """The number of bits in each compressor's messages, counted by hand.
 
-``test_laws.py`` compares bits with bytes, and ``test_topk.py`` has further cases of top-k.
+``test_invariants.py`` compares bits with bytes, and ``test_topk.py`` has further cases of top-k.
 """
 
 import pytest

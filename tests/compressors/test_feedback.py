@@ -7,10 +7,10 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.runtime.conduct import coordinator_of
+from raysim._coordinator.run_driver import coordinator_of
 from tests.compressors.examples import ALL
 from tests.compressors.senders import P, largest, rows, sender
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 c = rs.compressors
 TOPK = c.TopK(fraction=0.1)

@@ -10,7 +10,7 @@ import raysim as rs
 from raysim.compressors.block_float import FORMATS
 from tests.compressors.senders import SHAPES, rows, sender
 from tests.devices.test_collectives import experiment
-from tests.reference.floats import in_blocks
+from tests.system.reference.floats import in_blocks
 
 C, R = rs.compressors, rs.rules
 EIGHT = {"e4m3": torch.float8_e4m3fn, "e5m2": torch.float8_e5m2}

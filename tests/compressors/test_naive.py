@@ -8,7 +8,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core import streams
+from raysim._core import streams
 from tests.compressors.senders import SHAPES, P, largest, rows, sender
 
 C = 6

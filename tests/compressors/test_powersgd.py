@@ -5,10 +5,10 @@ import pytest
 import torch
 
 import raysim as rs
+from raysim._core import streams
 from raysim.compressors.powersgd import orthonormal
-from raysim.core import streams
 from tests.compressors.senders import SHAPES, in_blocks, rows, sender
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 PowerSGD = rs.compressors.PowerSGD
 

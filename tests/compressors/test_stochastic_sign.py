@@ -10,7 +10,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core import streams
+from raysim._core import streams
 from tests.compressors.senders import hoeffding, rows, sender
 
 SURE = 1 - 1e-9

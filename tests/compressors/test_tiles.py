@@ -5,9 +5,9 @@ import scipy.fft
 import torch
 
 import raysim as rs
-from raysim.compressors import selection
+from raysim.compressors import exact_topk
 from tests.compressors.senders import rows, sender
-from tests.reference.transforms import compressed
+from tests.system.reference.transforms import compressed
 
 c = rs.compressors
 SHAPES = [torch.Size(s) for s in ((130, 96), (192,), (67, 10), (8, 3, 3, 3), (1,), ())]
@@ -28,7 +28,7 @@ P = sum(shape.numel() for shape in SHAPES)
     ids=repr,
 )
 def test_as_their_definitions(compressor, piece, monkeypatch):
-    monkeypatch.setitem(selection.PIECE, "cpu", piece)
+    monkeypatch.setitem(exact_topk.PIECE, "cpu", piece)
     kept, memories = {}, [{}, {}]
     for round in range(2):
         x_CP = rows(2, P, round)

@@ -6,8 +6,8 @@ import torch
 from hypothesis import given, settings, strategies as st
 
 import raysim as rs
-from raysim.channel.encoding import bits_of
-from raysim.compressors import selection
+from raysim._exchange.channel.encoding import bits_of
+from raysim.compressors import exact_topk
 from tests.compressors.senders import SHAPES, P, largest, rows, sender
 
 
@@ -54,15 +54,15 @@ def test_both_selections_agree(case):
     rank, k = case
     rank_CP = torch.tensor(rank)
     expected = [sorted(np.argsort(-np.array(r), kind="stable")[:k].tolist()) for r in rank]
-    assert selection.largest(rank_CP, k).tolist() == expected
-    assert selection.by_topk(rank_CP, k).tolist() == expected
+    assert exact_topk.largest(rank_CP, k).tolist() == expected
+    assert exact_topk.by_topk(rank_CP, k).tolist() == expected
 
 
 def test_selection_does_not_depend_on_pieces(monkeypatch):
     x_CP = rows(9)
     expected, _ = compress(x_CP, 0.3)
     for size in (1, 2 * P, 4 * P + 1):
-        monkeypatch.setitem(selection.PIECE, "cpu", size)
+        monkeypatch.setitem(exact_topk.PIECE, "cpu", size)
         assert torch.equal(compress(x_CP, 0.3)[0], expected)
 
 

@@ -8,14 +8,14 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.core import gpu_arithmetic
-from raysim.core.gpu_arithmetic import Arithmetic
-from raysim.runtime.actors.client_actor import ClientActor
-from raysim.runtime.audit.schedule import Auditor
-from raysim.runtime.incremental import IncrementalRun
-from raysim.runtime.prepare import prepare
-from tests.plain import with_batches
-from tuning.population.population import Population
+from raysim._actors.client_actor import ClientActor
+from raysim._coordinator.audit.schedule import Auditor
+from raysim._coordinator.incremental_run import IncrementalRun
+from raysim._coordinator.prepare import prepare
+from raysim._core import gpu_arithmetic
+from raysim._core.gpu_arithmetic import Arithmetic
+from tests.support.plain import with_batches
+from tuning.vectorised.run_together import Population
 
 CPU = torch.device("cpu")
 backends = torch.backends
@@ -96,7 +96,7 @@ def by_stack(sim):
 @pytest.mark.parametrize("runs", [alone, by_actor, by_trial, by_stack])
 def test_clients_and_evaluation_compute_as_asked(runs, monkeypatch):
     monkeypatch.setattr(
-        "raysim.engine.forms.agreement.disagreement", lambda *_: None
+        "raysim._clients.backends.gradient_check.disagreement", lambda *_: None
     )  # always compares in float32
     monkeypatch.setattr(Auditor, "check", lambda *_, **__: None)  # likewise
     backends.cudnn.benchmark = True

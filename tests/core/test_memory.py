@@ -7,8 +7,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.engine.machine import memory
-from tests.experiments import digits
+from raysim._clients.hardware import memory_estimate
+from tests.support.experiments import digits
 
 IID, SGD = rs.partitions.IID, rs.optimizers.SGD
 SPARSE = rs.partitions.Dirichlet(clients=10**8, alpha=1.0, min_examples=0)
@@ -70,7 +70,7 @@ def test_a_depth_of_millions_is_refused_by_its_field():
 def test_the_size_check_does_not_change_a_network(monkeypatch):
     sim = digits(model=rs.models.MLP(hidden=(200,)))
     plain = sim.initial_model()
-    monkeypatch.setattr("raysim.engine.machine.network_size.UNCOUNTED", 100)
+    monkeypatch.setattr("raysim._clients.hardware.network_size.UNCOUNTED", 100)
     before = torch.get_rng_state()
     looked = sim.initial_model()
     assert torch.equal(before, torch.get_rng_state())
@@ -79,10 +79,10 @@ def test_the_size_check_does_not_change_a_network(monkeypatch):
 
 
 def test_other_errors_pass_unchanged():
-    with pytest.raises(ValueError, match="mine"), memory.explained("It", "Do."):
+    with pytest.raises(ValueError, match="mine"), memory_estimate.explained("It", "Do."):
         raise ValueError("mine")
     said = r"It is too large for this machine \(out of memory\). Do."
-    with pytest.raises(rs.ConfigError, match=said), memory.explained("It", "Do."):
+    with pytest.raises(rs.ConfigError, match=said), memory_estimate.explained("It", "Do."):
         raise MemoryError
 
 

@@ -9,7 +9,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.core.interfaces import Loss
+from raysim._core.interfaces import Loss
 
 X = np.random.Generator(np.random.PCG64(3)).standard_normal((30, 4)).astype(np.float32)
 Y = np.arange(30) % 3

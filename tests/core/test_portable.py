@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import torch
 
-from raysim.core.machine import portable
-from raysim.engine.machine.kernels import difference, kernels, unlike
+from raysim._clients.hardware.hardware_fingerprint import difference, kernels, unlike
+from raysim._core.machine import portable_kernels
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +19,7 @@ STUDY = """
 import hashlib, sys
 import raysim as rs
 import torch
-from raysim.engine.machine.kernels import kernels, require_portable
+from raysim._clients.hardware.hardware_fingerprint import kernels, require_portable
 torch.set_num_threads(1)
 require_portable()
 found = [kernels()["vectors"], kernels()["processor"]]
@@ -107,8 +107,8 @@ def test_importing_torch_first_is_refused():
 
 
 def test_actors_get_the_variables():
-    code = "from raysim.core import portable; print(portable.variables())"
-    assert python(code, RAYSIM_PORTABLE="1") == str({"RAYSIM_PORTABLE": "1", **portable.KERNELS})
+    code = "from raysim._core import portable; print(portable.variables())"
+    assert python(code, RAYSIM_PORTABLE="1") == str({"RAYSIM_PORTABLE": "1", **portable_kernels.KERNELS})
     assert python(code, RAYSIM_PORTABLE="0") == "{}"
 
 
@@ -116,9 +116,9 @@ def test_square_roots(monkeypatch):
     x = torch.cat([torch.tensor([0.0, 1.0, 4.0, torch.inf]), torch.rand(1000) * 1e3])
     expected = x.double().sqrt()
     for active in (False, True):
-        monkeypatch.setattr(portable, "ACTIVE", active)
-        torch.testing.assert_close(portable.square_root(x).double(), expected, rtol=3e-7, atol=0)
-        torch.testing.assert_close(portable.square_root(x.double()), expected, rtol=1e-15, atol=0)
+        monkeypatch.setattr(portable_kernels, "ACTIVE", active)
+        torch.testing.assert_close(portable_kernels.square_root(x).double(), expected, rtol=3e-7, atol=0)
+        torch.testing.assert_close(portable_kernels.square_root(x.double()), expected, rtol=1e-15, atol=0)
 
 
 def test_different_machines_are_named():

@@ -7,8 +7,8 @@ import pytest
 import torch
 from ray.tune import Trainable
 
-from raysim.core.machine import torch_internals
-from raysim.runtime.cluster import ray_internals
+from raysim._actors.cluster import ray_internals
+from raysim._core.machine import torch_internals
 
 ROOT = Path(__file__).parents[2]
 TABLES = {"torch": torch_internals, "ray": ray_internals}

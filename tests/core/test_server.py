@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import torch
 
-from raysim.core.server import ClockState, FlightState, PersonalState, Server, ServerState
+from raysim._core.server import ClockState, FlightState, PersonalState, Server, ServerState
 from raysim.optimizers import SGD
 
 ONE = torch.ones(1)

@@ -5,7 +5,7 @@ import math
 import pytest
 import torch
 
-from raysim.core import streams
+from raysim._core import streams
 
 N = 200_000
 

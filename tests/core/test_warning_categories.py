@@ -11,14 +11,14 @@ from unittest import mock
 import pytest
 
 import raysim as rs
-from raysim.core.warning_categories import GpuMemoryWarning, WarningRecord
-from raysim.engine.machine import threads
-from raysim.files.tables.faults import DATES, TableError, TableWarning
-from raysim.report.events import Warned
-from raysim.rule_fit import warn_of_unread
-from raysim.runtime.jobs import hardware, local_room
-from raysim.runtime.listeners.events import EventLog
-from raysim.study.validation import without_trial_warnings
+from raysim._clients.hardware import threads
+from raysim._coordinator.listeners.events import EventLog
+from raysim._core.files.tables.table_errors import DATES, TableError, TableWarning
+from raysim._core.warning_categories import GpuMemoryWarning, WarningRecord
+from raysim._experiment.rule_checks import warn_of_unread
+from raysim._jobs import hardware_choice, local_capacity
+from raysim._jobs.study.validation import without_trial_warnings
+from raysim._report.events import Warned
 from tests.tuning.parts import LR, Leaky, tiny, training
 
 ON_RAY = [pytest.mark.ray, pytest.mark.slow]
@@ -57,8 +57,8 @@ def test_a_study_keeps_the_category():
 
 @pytest.mark.slow
 def test_local_workers_keep_the_category(monkeypatch, earlier_patches_ignored):
-    monkeypatch.setattr(local_room, "WORTH", 0)
-    for module in (hardware, threads):
+    monkeypatch.setattr(local_capacity, "WORTH", 0)
+    for module in (hardware_choice, threads):
         monkeypatch.setattr(module, "usable_cores", mock.Mock(return_value=2))
     lines = []
     warnings.simplefilter("error", rs.PrivacyWarning)

@@ -4,10 +4,10 @@ import numpy as np
 import pytest
 import torch
 
-from raysim.core import streams
-from raysim.core.interfaces import DataError
-from raysim.core.losses import CrossEntropy, SquaredError
-from raysim.core.plugin import ConfigError
+from raysim._core import streams
+from raysim._core.interfaces import DataError
+from raysim._core.losses import CrossEntropy, SquaredError
+from raysim._core.plugin import ConfigError
 from raysim.data import Arrays, Npz
 
 LABELS = np.array([0, 2, 1, 2])

@@ -2,7 +2,7 @@
 
 import torch
 
-from raysim.core import streams
+from raysim._core import streams
 from raysim.data.augment import crop_and_flip
 
 

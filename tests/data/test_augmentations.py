@@ -5,11 +5,10 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim import vision
-from raysim.core import streams
+from raysim._clients.neural_network import torch_generator
+from raysim._core import streams, torchvision_import
 from raysim.data.augmentations.augmentation import Levels
-from raysim.network import torch_generator
-from tests.experiments import same
+from tests.support.experiments import same
 
 A = rs.augmentations
 RNG = np.random.default_rng(0)
@@ -50,7 +49,7 @@ def test_torchvision_sees_levels_from_0_to_1():
     x = x.clamp(-1.5, 1.2)
     options = {"brightness": 0.5}
     found = A.Torchvision("ColorJitter", options).changed(x, key_C, levels)
-    change = vision.transforms().ColorJitter(**options)
+    change = torchvision_import.transforms().ColorJitter(**options)
     mean, std = (torch.tensor(numbers)[:, None, None] for numbers in (levels.mean, levels.std))
     with torch_generator.seeded(key_C[1]):
         expected = [(change(image * std + mean) - mean) / std for image in x[1]]
@@ -98,7 +97,7 @@ def test_other_transforms_take_floats_as_they_are():
 
 
 def test_options_as_torchvision_spells_them_are_plain_data():
-    mode = vision.transforms().InterpolationMode.BILINEAR
+    mode = torchvision_import.transforms().InterpolationMode.BILINEAR
     part = A.Torchvision("RandomRotation", {"degrees": np.float32(15), "interpolation": mode})
     assert part.options == {"degrees": 15, "interpolation": "bilinear"}
     assert not torch.equal(changed(part)[1], changed(TURNS)[1])

@@ -12,15 +12,15 @@ import torch
 from torch.nn import functional as F
 
 import raysim as rs
+from raysim._clients.batches import Batches
+from raysim._clients.datasets.examples_on_disk import examples_of
+from raysim._clients.datasets.lazy_permutation import ComputedOrder, shuffled_at
+from raysim._clients.hardware import memory_estimate
+from raysim._clients.round_plan import Shards
+from raysim._core.files import file_paths
 from raysim.data.tokens import token_files
-from raysim.engine.batches import Batches
-from raysim.engine.examples.computed_order import ComputedOrder, shuffled_at
-from raysim.engine.examples.examples_on_disk import examples_of
-from raysim.engine.machine import memory
-from raysim.engine.round_plan import Shards
-from raysim.files import file_paths
-from tests.experiments import same
-from tests.runtime.client_actors import conducted, on
+from tests.coordinator.client_actors import conducted, on
+from tests.support.experiments import same
 
 V, L = 300, 8
 
@@ -228,7 +228,7 @@ def test_a_computed_order_has_every_number_once(size):
 
 @pytest.mark.parametrize("size", [5, 20])
 def test_computed_orders_begin_with_every_pair_equally_often(size):
-    keys = rs.core.streams.bits(rs.core.streams.key(0), 40_000).numpy()
+    keys = rs.parts.streams.bits(rs.parts.streams.key(0), 40_000).numpy()
     first, second = shuffled_at(np.arange(2)[:, None], size, keys)
     counts = np.bincount(first * size + second, minlength=size**2)[~np.eye(size, dtype=bool).ravel()]
     chi_square = ((counts - counts.mean()) ** 2).sum() / counts.mean()
@@ -309,7 +309,7 @@ def test_batches_are_drawn_from_more_windows_than_memory_could_order(data):
 
 
 def test_perplexity_needs_no_memory_for_all_scores(data, monkeypatch):
-    monkeypatch.setattr(memory, "OUTPUTS", 4 * L * V * 20)
+    monkeypatch.setattr(memory_estimate, "OUTPUTS", 4 * L * V * 20)
     monkeypatch.setattr(rs.metrics.Perplexity, "measure", None)
     result = experiment(data, evaluation=rs.Evaluation(metrics=[rs.metrics.Perplexity()])).run(None)
     x, y = map(torch.from_numpy, windows(tokens(300, 2)))

@@ -5,8 +5,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core.losses import SquaredError
-from raysim.core.plugin import ConfigError
+from raysim._core.losses import SquaredError
+from raysim._core.plugin import ConfigError
 from raysim.data import ComponentDecoupled, GaussianRegression
 from raysim.optimizers import estimate_constants
 

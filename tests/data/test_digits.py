@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from sklearn.datasets import load_digits
 
-from raysim.core.plugin import ConfigError
+from raysim._core.plugin import ConfigError
 from raysim.data import Digits, digits
 
 

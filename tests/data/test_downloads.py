@@ -11,9 +11,9 @@ import pytest
 import yaml
 
 import raysim as rs
-from raysim import vision
-from raysim.experiment_file import read_file
-from raysim.proposal.proposing import propose
+from raysim._core import torchvision_import
+from raysim._experiment.experiment_file import read_file
+from raysim._tools.new_experiment.proposing import propose
 from tests.data.test_corpus import L, corpus, cut, has, raw, tokens, windows
 from tests.data.test_untidy_files import content
 from tests.data.test_vision import write_cifar, write_idx
@@ -57,7 +57,7 @@ def offline(monkeypatch):
     def fail(self):
         raise RuntimeError("no network")
 
-    monkeypatch.setattr(vision.datasets().MNIST, "download", fail)
+    monkeypatch.setattr(torchvision_import.datasets().MNIST, "download", fail)
 
 
 def test_packed_files_are_downloaded_again_only_if_they_are_broken(tmp_path, offline):
@@ -101,7 +101,7 @@ def test_incomplete_downloads(tmp_path):
 
 @pytest.mark.parametrize("kind", [rs.data.CIFAR10, rs.data.CIFAR100])
 def test_cifar(kind, tmp_path, monkeypatch):
-    theirs = getattr(vision.datasets(), kind.__name__)
+    theirs = getattr(torchvision_import.datasets(), kind.__name__)
     write_cifar(tmp_path / "clean", theirs, monkeypatch, 2)
     batches = tmp_path / "clean" / theirs.base_folder
     file = tmp_path / theirs.filename

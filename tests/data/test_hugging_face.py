@@ -6,13 +6,13 @@ import pytest
 import torch
 from datasets import ClassLabel, Dataset, DatasetDict, Features, Image, List, Value
 
-from raysim.core import streams
-from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError
+from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._core import streams
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
 from raysim.data import HuggingFace
 from raysim.data.tokenizers import Bytes, Words
-from raysim.network.packed_inputs import unpack
-from tests.data.pytorch.test_client_sets import experiment
+from tests.data.pytorch.test_client_datasets import experiment
 from tests.data.test_tokenizers import small
 
 PIXELS = streams.integers(streams.key(1), 256, 6, 5, 4, 3).numpy().astype(np.uint8)

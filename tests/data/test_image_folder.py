@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from raysim.core import streams
-from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError
+from raysim._core import streams
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
 from raysim.data import ImageFolder
 
 

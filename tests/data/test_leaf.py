@@ -8,9 +8,9 @@ import pytest
 from PIL import Image
 
 import raysim as rs
-from raysim.core import streams
-from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError
+from raysim._core import streams
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
 from raysim.data import Leaf
 from raysim.data.tokenizers import Words
 

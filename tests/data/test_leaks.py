@@ -10,7 +10,7 @@ import torch
 from torch.utils.data import DataLoader, Dataset, Subset, SubsetRandomSampler, TensorDataset
 
 import raysim as rs
-from raysim.data.common.repeated_rows import count_leaked, find_pooled
+from raysim.data.common.duplicate_rows import count_leaked, find_pooled
 
 _RNG = np.random.default_rng(0)
 X, Y = _RNG.normal(size=(300, 200)).astype(np.float32), _RNG.integers(2, size=300)
@@ -18,7 +18,7 @@ X, Y = _RNG.normal(size=(300, 200)).astype(np.float32), _RNG.integers(2, size=30
 
 @pytest.fixture(autouse=True)
 def as_for_users(allowed_leak, monkeypatch):
-    monkeypatch.setattr("raysim.data.common.repeated_rows._LITTLE", allowed_leak)
+    monkeypatch.setattr("raysim.data.common.duplicate_rows._LITTLE", allowed_leak)
 
 
 class Items(Dataset):

@@ -10,14 +10,14 @@ from torch import nn
 from torch.utils import data as td
 
 import raysim as rs
+from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, TEST, VALIDATION
+from raysim._clients.worker import Host
+from raysim._coordinator.legacy.corrections import wrong_in_format_4
+from raysim._coordinator.prepare import prepare
+from raysim._exchange.evaluation.held_out import who_trains
+from raysim._experiment.storage.provenance import comparable_yaml
+from raysim._tools.planning.dry_run import dry_run
 from raysim.data import Loaders, TorchDataset
-from raysim.engine.examples.measured_sets import CLIENTS_TEST, TEST, VALIDATION
-from raysim.engine.host import Host
-from raysim.evaluation.held_out import who_trains
-from raysim.planning.dry_run import dry_run
-from raysim.runtime.earlier.corrections import wrong_in_format_4
-from raysim.runtime.prepare import prepare
-from raysim.stored.origin import comparable_yaml
 
 pytestmark = pytest.mark.filterwarnings("ignore:The run has no test loss")
 X = torch.randn(30, 3, generator=torch.Generator().manual_seed(0))

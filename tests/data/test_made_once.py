@@ -9,9 +9,9 @@ import pytest
 from numpy.lib.npyio import NpzFile
 
 import raysim as rs
-from raysim.data.common import made_once
-from raysim.files import kept_inputs
-from tests.runtime.snapshot.test_inputs import experiment
+from raysim._core.files import job_input_cache
+from raysim.data.common import shared_cache
+from tests.actors.snapshot.test_inputs import experiment
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
 X = np.random.default_rng(0).random((1100, 1024), "f")
@@ -30,10 +30,10 @@ def test_workers_share_one_copy_for_each_seed(kind, file, monkeypatch):
     sims = [experiment(own.get(kind) or rs.data.Npz(str(file)), seed=seed) for seed in (0, 1)]
     expected = [sim.load()[0] for sim in sims]
     if kind == "no room":
-        monkeypatch.setattr(made_once, "MEMORY_SHARE", 0)
-    with kept_inputs.keep_inputs() as kept:
+        monkeypatch.setattr(shared_cache, "MEMORY_SHARE", 0)
+    with job_input_cache.keep_inputs() as kept:
         for sim, data in zip(sims * 2, expected * 2, strict=True):
-            kept_inputs.CURRENT.set(copy.deepcopy(kept))  # as a worker gets it
+            job_input_cache.CURRENT.set(copy.deepcopy(kept))  # as a worker gets it
             found = sim.load()[0]
             assert np.array_equal(found.x_train, data.x_train)
             assert np.array_equal(found.y_train, data.y_train)
@@ -43,12 +43,12 @@ def test_workers_share_one_copy_for_each_seed(kind, file, monkeypatch):
 
 
 def test_each_caller_hears_the_warnings():
-    with kept_inputs.keep_inputs():
+    with job_input_cache.keep_inputs():
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            made_once.make_once("a", lambda: warnings.warn("odd rows", stacklevel=1))
+            shared_cache.make_once("a", lambda: warnings.warn("odd rows", stacklevel=1))
         with pytest.warns(UserWarning, match="odd rows"):
-            made_once.make_once("a", pytest.fail)
+            shared_cache.make_once("a", pytest.fail)
 
 
 def test_a_study_reads_once_to_run_and_once_to_be_read(file, tmp_path, monkeypatch, blank_figures):

@@ -10,14 +10,14 @@ import pytest
 import zarr
 
 import raysim as rs
-from raysim.core.interfaces import DataError, Dataset
-from raysim.core.losses import CrossEntropy
-from raysim.core.plugin import ConfigError
+from raysim._clients.datasets.file_array import FileArray
+from raysim._core.interfaces import DataError, Dataset
+from raysim._core.losses import CrossEntropy
+from raysim._core.plugin import ConfigError
 from raysim.data.arrays import Arrays
-from raysim.data.common import plain_copies
+from raysim.data.common import npy_cache
 from raysim.data.common.loading import load
 from raysim.data.on_disk import OnDisk
-from raysim.engine.examples.file_array import FileArray
 
 RNG = np.random.default_rng(0)
 PIXELS = RNG.integers(0, 256, (700, 6, 5, 3), np.uint8)  # channels last, as image files are read
@@ -28,7 +28,7 @@ OWNERS = RNG.integers(0, 9, 700)
 @pytest.fixture(autouse=True)
 def copies(tmp_path, monkeypatch):
     """Return the folder for copies."""
-    monkeypatch.setenv(plain_copies.FOLDER, str(tmp_path / "copies"))
+    monkeypatch.setenv(npy_cache.FOLDER, str(tmp_path / "copies"))
     return tmp_path / "copies"
 
 
@@ -143,7 +143,7 @@ def test_copies_are_made_once_for_each_version_of_the_source(tmp_path, copies, m
     data.load()
     there = sorted(copies.glob("*.npy"))
     with monkeypatch.context() as patch:
-        patch.setattr(plain_copies, "_open_array", None)
+        patch.setattr(npy_cache, "_open_array", None)
         data.load()
     assert sorted(copies.glob("*.npy")) == there
     named(parquet(tmp_path, pixels=PIXELS[::-1], label=LABELS, owner=OWNERS))
@@ -180,9 +180,9 @@ def lists(*rows):
         (lists([1.0, 2.0], [1.0, 2.0]), "", "x, label"),
         (lists([1.0, 2.0], [1.0, 2.0]), "y", "'y'.*x, label"),
         (
-            lists(*[[1.0, 2.0]] * plain_copies.ROWS, [1.0]),
+            lists(*[[1.0, 2.0]] * npy_cache.ROWS, [1.0]),
             "x",
-            f"x has 1 values in row {plain_copies.ROWS} of",
+            f"x has 1 values in row {npy_cache.ROWS} of",
         ),
         (lists(*[[1.0, 2.0]] * 300, [1.0]), "x", "x has 1 values in row 300 of"),
         (lists([1.0, 2.0], None), "x", r"row 1 of .*a\.parquet has no x"),
@@ -231,7 +231,7 @@ def test_missing_and_invalid_files(tmp_path, monkeypatch):
         OnDisk("nowhere://x.npy", good["y"], good["x"], good["y"]).load()
     usage = type("Usage", (), {"free": 1000})
     monkeypatch.setattr("shutil.disk_usage", lambda folder: usage)
-    with pytest.raises(DataError, match=plain_copies.FOLDER):
+    with pytest.raises(DataError, match=npy_cache.FOLDER):
         OnDisk(f"file://{good['x']}", good["y"], good["x"], good["y"]).load()
 
 

@@ -8,8 +8,8 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.core.interfaces import Data, Dataset
-from raysim.core.losses import CrossEntropy
+from raysim._core.interfaces import Data, Dataset
+from raysim._core.losses import CrossEntropy
 
 X = np.random.Generator(np.random.PCG64(5)).standard_normal((30, 4)).astype(np.float32)
 Y = np.arange(30) % 3

@@ -5,8 +5,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core.plugin import ConfigError
-from tests.data.pytorch.test_client_sets import experiment, weights
+from raysim._core.plugin import ConfigError
+from tests.data.pytorch.test_client_datasets import experiment, weights
 
 datasets = pytest.importorskip("datasets")
 DRAWS = np.random.default_rng(0)

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 import torch
 
-from raysim.core.interfaces import Dataset
-from raysim.core.losses import CrossEntropy, SquaredError
-from raysim.core.plugin import ConfigError
+from raysim._core.interfaces import Dataset
+from raysim._core.losses import CrossEntropy, SquaredError
+from raysim._core.plugin import ConfigError
 from raysim.data import partitions
 from raysim.data.partitions import IID, ByGroup, Dirichlet, Explicit, LabelShards, Sizes, SortedMix
 

@@ -7,7 +7,7 @@ import torch
 from torch.utils.data import TensorDataset
 
 import raysim as rs
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 PIXELS = np.random.default_rng(0).integers(0, 256, (40, 1, 4, 4), np.uint8)
 LABELS = np.arange(40) % 3

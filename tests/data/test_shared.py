@@ -11,12 +11,12 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, DistributedSampler, TensorDataset
 
 import raysim as rs
-from raysim.engine.examples import computed_order
-from raysim.runtime.prepare import prepare
-from tests import laws
-from tests.engine.fused.factoring import always_factor
-from tests.experiments import digits
-from tests.rules.test_laws import EXAMPLES, FEW
+from raysim._clients.datasets import lazy_permutation
+from raysim._coordinator.prepare import prepare
+from tests.clients.numba_kernels.factoring import always_factor
+from tests.rules.test_invariants import EXAMPLES, FEW
+from tests.support import invariants
+from tests.support.experiments import digits
 
 Shared, SGD = rs.partitions.Shared, rs.optimizers.SGD
 SIZE = 50
@@ -228,8 +228,8 @@ def test_a_function_of_undeclared_length_reads_new_epochs_and_their_labels():
 def test_looked_up_orders_are_the_computed_ones(size):
     key_E, place_n = np.array([3, -7, 2**62]), np.tile(np.arange(size), 40)
     which_n = np.arange(len(place_n)) % 3
-    found = computed_order.shuffled_by_few_keys(place_n, size, key_E, which_n)
-    assert (found == computed_order.shuffled_at(place_n, size, key_E[which_n])).all()
+    found = lazy_permutation.shuffled_by_few_keys(place_n, size, key_E, which_n)
+    assert (found == lazy_permutation.shuffled_at(place_n, size, key_E[which_n])).all()
 
 
 def test_the_data_exist_once():
@@ -270,8 +270,10 @@ def test_a_loader_that_cannot_be_dealt_is_refused():
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_the_same_bits_on_any_hosts_and_after_a_resume(name, tmp_path):
     rule = EXAMPLES[name][0]
-    sim = laws.late(rule, laws.local_for(rule), data=FEW, partition=Shared(7), **laws.needs_of(rule))
-    laws.assert_same_everywhere(sim, tmp_path)
+    sim = invariants.late(
+        rule, invariants.local_for(rule), data=FEW, partition=Shared(7), **invariants.needs_of(rule)
+    )
+    invariants.assert_same_everywhere(sim, tmp_path)
 
 
 def test_vectorised_runs_equal_single_ones():

@@ -8,10 +8,10 @@ import torch
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.core.interfaces import Data
-from raysim.core.losses import CrossEntropy, SquaredError
+from raysim._core.interfaces import Data
+from raysim._core.losses import CrossEntropy, SquaredError
 from raysim.data.sphere import OneHotError
-from tests.experiments import arrays
+from tests.support.experiments import arrays
 
 
 def test_inputs_have_length_one_and_their_old_direction():

@@ -5,7 +5,7 @@ import dataclasses
 import numpy as np
 import pytest
 
-from raysim.core.plugin import ConfigError
+from raysim._core.plugin import ConfigError
 from raysim.data import ComponentDecoupled, GaussianRegression, Logistic, Quadratic, Teacher
 from raysim.data.partitions import ByGroup
 

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
 from raysim.data import Text
 from raysim.data.partitions import IID, ByGroup, Dirichlet
 from raysim.data.tokenizers import Words

@@ -6,8 +6,8 @@ from tokenizers import Tokenizer, models, pre_tokenizers, processors
 from transformers import PreTrainedTokenizerFast
 
 import raysim as rs
-from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
 from raysim.data import HuggingFace
 from raysim.data.tokenizers import Bytes, Characters, Pretrained, Words
 

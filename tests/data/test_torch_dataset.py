@@ -6,11 +6,11 @@ import torch
 from PIL import Image
 from torch.utils.data import Dataset, Subset, TensorDataset
 
-from raysim.core import streams
-from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError
+from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._core import streams
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
 from raysim.data import TorchDataset
-from raysim.network.packed_inputs import unpack
 
 X = streams.normal(streams.key(3), 12, 2, 3)
 Y = torch.arange(12) % 3

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
+from raysim._experiment.experiment_file import read_file
 from raysim.data.tokenizers import Bytes
-from raysim.experiment_file import read_file
 
 SAVED = {
     "byte order mark": lambda text: text.encode("utf-8-sig"),

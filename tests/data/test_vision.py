@@ -8,9 +8,8 @@ import numpy as np
 import pytest
 import torch
 
-from raysim import vision
-from raysim.core import streams
-from raysim.core.interfaces import DataError
+from raysim._core import streams, torchvision_import
+from raysim._core.interfaces import DataError
 from raysim.data import CIFAR10, CIFAR100, MNIST, FashionMNIST
 from raysim.data.pixels.idx_files import READERS
 
@@ -71,7 +70,7 @@ def test_idx_files(kind, tmp_path):
 def test_idx_files_are_read_as_by_torchvision(name, train, tmp_path):
     write_idx(tmp_path / name / "raw")
     ours = READERS[name](tmp_path, train, download=False)
-    theirs = getattr(vision.datasets(), name)(tmp_path, train)
+    theirs = getattr(torchvision_import.datasets(), name)(tmp_path, train)
     np.testing.assert_array_equal(ours.data, theirs.data)
     np.testing.assert_array_equal(ours.targets, theirs.targets)
     assert list(ours.classes) == theirs.classes
@@ -80,7 +79,7 @@ def test_idx_files_are_read_as_by_torchvision(name, train, tmp_path):
 
 @pytest.mark.parametrize(("kind", "classes", "files"), [(CIFAR10, 10, 5), (CIFAR100, 100, 1)])
 def test_cifar_files(kind, classes, files, tmp_path, monkeypatch):
-    write_cifar(tmp_path, getattr(vision.datasets(), kind.__name__), monkeypatch)
+    write_cifar(tmp_path, getattr(torchvision_import.datasets(), kind.__name__), monkeypatch)
     data = kind(tmp_path).load()
     assert data.x_train.shape == (6 * files, 3, 32, 32)
     assert data.outputs == classes
@@ -95,7 +94,7 @@ def test_cifar_files(kind, classes, files, tmp_path, monkeypatch):
 
 
 def test_augment(tmp_path, monkeypatch):
-    write_cifar(tmp_path, vision.datasets().CIFAR10, monkeypatch)
+    write_cifar(tmp_path, torchvision_import.datasets().CIFAR10, monkeypatch)
     data = CIFAR10(tmp_path, augment=True).load()
     x = torch.from_numpy(data.x_train[None, :8])
     moved = data.augment(x, streams.key(0, torch.arange(1)))
@@ -112,7 +111,7 @@ def test_errors_name_missing_files(kind, tmp_path):
     assert "missing: " in text
     assert "download: true" in text
     assert ("train-images-idx3-ubyte" in text) == (kind in (MNIST, FashionMNIST))
-    theirs = getattr(vision.datasets(), kind.__name__)
+    theirs = getattr(torchvision_import.datasets(), kind.__name__)
     if kind in (MNIST, FashionMNIST):
         assert all(theirs.mirrors[0] + name in text.split() for name, _ in theirs.resources)
     else:
@@ -133,7 +132,7 @@ def test_damaged_files(tmp_path, monkeypatch):
     file.write_bytes(file.read_bytes()[:1000])
     with pytest.raises(DataError, match="cannot be read"):
         MNIST(tmp_path).load()
-    write_cifar(tmp_path, vision.datasets().CIFAR10, monkeypatch)
+    write_cifar(tmp_path, torchvision_import.datasets().CIFAR10, monkeypatch)
     (tmp_path / "cifar-10-batches-py" / "data_batch_3").write_bytes(b"damaged")
     with pytest.raises(DataError, match="cannot be read"):
         CIFAR10(tmp_path).load()
@@ -143,6 +142,6 @@ def test_failed_download(tmp_path, monkeypatch):
     def fail(self):
         raise RuntimeError("no network")
 
-    monkeypatch.setattr(vision.datasets().MNIST, "download", fail)
+    monkeypatch.setattr(torchvision_import.datasets().MNIST, "download", fail)
     with pytest.raises(DataError, match=r"no network.* https://\S+/train-images-idx3-ubyte.gz"):
         MNIST(tmp_path, download=True).load()

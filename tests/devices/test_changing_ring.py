@@ -9,11 +9,11 @@ from torch import nn
 
 import raysim as rs
 from tests.devices.test_collectives import S, experiment
-from tests.experiments import same
-from tests.reference.features import FIELDS
-from tests.reference.simulator import Simulator
-from tests.reference.test_pairs import differences
 from tests.rules.flat import ByHand, average
+from tests.support.experiments import same
+from tests.system.reference.features import FIELDS
+from tests.system.reference.simulator import Simulator
+from tests.system.reference.test_pairs import differences
 
 R, C, D = rs.rules, rs.compressors, rs.devices
 RULES = [R.DiLoCo(), R.StreamingDiLoCo(2, 1, 0.5), R.NoLoCo(), R.DESLOC(2, 3)]

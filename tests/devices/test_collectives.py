@@ -6,8 +6,8 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.clock.devices import bandwidth_of, column_at
-from tests.experiments import arrays, same
+from raysim._exchange.clock.devices import bandwidth_of, column_at
+from tests.support.experiments import arrays, same
 
 R, C, D = rs.rules, rs.compressors, rs.devices
 S = 32 * 40  # bits of the model: 9 x 4 weights and 4 biases

@@ -5,13 +5,13 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim import spec
-from raysim.clock.client_times import ClientTimes
-from raysim.clock.flight import Flight
-from raysim.clock.kinds import NEVER, SECOND, Availability, Distribution
-from raysim.core import streams
-from raysim.core.server import ServerState
-from tests.experiments import digits
+from raysim._core import streams
+from raysim._core.server import ServerState
+from raysim._exchange.clock.base_classes import NEVER, SECOND, Availability, Distribution
+from raysim._exchange.clock.client_times import ClientTimes
+from raysim._exchange.clock.in_flight_clients import Flight
+from raysim._experiment import config
+from tests.support.experiments import digits
 
 d = rs.devices
 MANY = np.arange(20_000)
@@ -19,7 +19,7 @@ KEY = streams.key(3, "test", torch.from_numpy(MANY))
 
 
 @pytest.mark.parametrize(
-    "numbers", [e for c in spec.classes(Distribution).values() for e in spec.examples(c)], ids=repr
+    "numbers", [e for c in config.classes(Distribution).values() for e in config.examples(c)], ids=repr
 )
 def test_numbers_are_positive_and_do_not_depend_on_who_else_is_asked(numbers):
     all_N = numbers.draw(KEY, MANY)
@@ -45,7 +45,7 @@ def test_distributions_are_what_they_say():
 
 
 @pytest.mark.parametrize(
-    "there", [e for c in spec.classes(Availability).values() for e in spec.examples(c)], ids=repr
+    "there", [e for c in config.classes(Availability).values() for e in config.examples(c)], ids=repr
 )
 def test_sessions_follow_from_time_alone(there):
     """Who is there stays until it leaves, and not longer; who is not comes at the next moment that it says."""

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 d = rs.devices
 N = 10

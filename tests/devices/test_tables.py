@@ -7,10 +7,10 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim.clock.client_times import ClientTimes
-from raysim.clock.kinds import NEVER, SECOND
-from raysim.engine.roster import Roster
-from tests.experiments import digits
+from raysim._clients.client_names import Roster
+from raysim._exchange.clock.base_classes import NEVER, SECOND
+from raysim._exchange.clock.client_times import ClientTimes
+from tests.support.experiments import digits
 
 d = rs.devices
 

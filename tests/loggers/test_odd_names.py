@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from PIL import Image
 
-from raysim.core.plugin import ConfigError
+from raysim._core.plugin import ConfigError
 from raysim.loggers import MLflow, TensorBoard, Trackio, WandB
 from raysim.loggers.logger import RunInfo
 from tests.loggers import read_back

@@ -9,12 +9,12 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.core.plugin import ConfigError
+from raysim._coordinator.listeners import logger_listener
+from raysim._core.plugin import ConfigError
 from raysim.loggers import MLflow, TensorBoard, Trackio, WandB
 from raysim.loggers.logger import RunInfo
-from raysim.runtime.listeners import logged_runs
-from tests.experiments import digits
 from tests.loggers import read_back
+from tests.support.experiments import digits
 
 
 @pytest.fixture
@@ -29,7 +29,7 @@ def rows_logged(tmp_path, monkeypatch):
         return rows
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(logged_runs, "WAIT", 250.0)  # the packages may be slow to start
+    monkeypatch.setattr(logger_listener, "WAIT", 250.0)  # the packages may be slow to start
     return run
 
 

@@ -6,8 +6,8 @@ import torch
 from torch.nn import functional as F
 
 import raysim as rs
-from tests.experiments import digits
 from tests.rules.flat import ByHand
+from tests.support.experiments import digits
 
 BatchLoss, CrossEntropy = rs.losses.BatchLoss, rs.losses.CrossEntropy
 SHARES = [list(range(21)), list(range(21, 60)), list(range(60, 68))]

@@ -10,13 +10,13 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim import losses
-from raysim.core.interfaces import Loss
-from raysim.engine.examples.examples_on_disk import examples_of
-from raysim.engine.execution import choose_form
-from raysim.engine.forms.fused import lacks
-from raysim.network.chain import has_gradient
-from raysim.runtime.prepare import prepare
-from tests.experiments import arrays, digits
+from raysim._clients.backends.fused import lacks
+from raysim._clients.datasets.examples_on_disk import examples_of
+from raysim._clients.execution import choose_form
+from raysim._clients.neural_network.linear_chain import has_gradient
+from raysim._coordinator.prepare import prepare
+from raysim._core.interfaces import Loss
+from tests.support.experiments import arrays, digits
 
 RNG = np.random.Generator(np.random.PCG64(5))
 SCORES, LABELS = 3 * RNG.standard_normal((40, 4)), RNG.integers(0, 4, 40)
@@ -261,7 +261,7 @@ def test_a_users_loss_with_a_gradient_trains_in_place():
 
 
 def test_two_classes_with_one_output_work_with_flips_and_figures():
-    from raysim.report.figures.client_figures import label_counts
+    from raysim._report.figures.client_figures import label_counts
 
     flip = rs.attacks.LabelFlip(hostile=[0])
     sim = sim_of(losses.BinaryCrossEntropy(), "two labels", uplink=(flip,))
@@ -334,7 +334,7 @@ def test_resuming_with_another_loss_is_refused(tmp_path):
 
 
 def test_only_trials_with_the_same_loss_train_as_a_stack():
-    from tuning.population.population import Population, stackable
+    from tuning.vectorised.run_together import Population, stackable
 
     fields = {"data": arrays(), "partition": rs.partitions.IID(4), "cohort": None}
     sims = [

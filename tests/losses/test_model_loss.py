@@ -11,8 +11,8 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim.data.augment import crop_and_flip
 from raysim.losses import ModelLoss
-from tests.experiments import same
-from tests.plain import X, Y, by_hand, data, sim, with_batches
+from tests.support.experiments import same
+from tests.support.plain import X, Y, by_hand, data, sim, with_batches
 
 
 class Judge(nn.Module):
@@ -34,7 +34,7 @@ def test_training_equals_plain_torch(form):
 
 
 def test_dropout_differs_between_examples():
-    from raysim.network.checks.proof import prove_network
+    from raysim._clients.neural_network.checks.trial_step import prove_network
 
     network = prove_network(Judge(0.5), ModelLoss().applied_to(data(torch.ones(60, 6), Y * 0).load()))
     network.train(True)

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 LABELS = np.repeat([0, 1], [36, 84])
 X = np.random.default_rng(0).normal(size=(120, 4)).astype(np.float32)

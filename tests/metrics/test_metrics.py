@@ -9,7 +9,7 @@ from sklearn import metrics as theirs
 
 import raysim as rs
 from raysim import losses, metrics
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 RNG = np.random.Generator(np.random.PCG64(7))
 SCORES, LABELS = RNG.standard_normal((60, 4)).astype(np.float32), RNG.integers(0, 4, 60)
@@ -235,7 +235,7 @@ def test_columns():
 
 
 def test_directions_are_known_by_column():
-    from raysim.report.units import direction
+    from raysim._report.units import direction
 
     for metric in (*CLASSES, *NUMBERS):
         assert direction(metric.column) == direction(f"val_{metric.column}") == metric.better

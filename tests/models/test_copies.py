@@ -10,10 +10,10 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.core.interfaces import Model
-from raysim.study.study import Study
-from tests.experiments import same
-from tests.plain import X, with_batches
+from raysim._core.interfaces import Model
+from raysim._jobs.study.study import Study
+from tests.support.experiments import same
+from tests.support.plain import X, with_batches
 
 
 def pretrained():

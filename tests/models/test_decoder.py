@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.network.checks.proof import prove_network
+from raysim._clients.neural_network.checks.trial_step import prove_network
 from tests.models.test_transformer import TOKENS, text
 
 THEIR_NAMES = {

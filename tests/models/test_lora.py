@@ -10,10 +10,10 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.network import torch_generator
-from tests.experiments import same
-from tests.network import lora_cost
-from tests.plain import CLIENTS, data, sim
+from raysim._clients.neural_network import torch_generator
+from tests.clients.neural_network import lora_cost
+from tests.support.experiments import same
+from tests.support.plain import CLIENTS, data, sim
 
 TEXT = torch.randint(0, 256, (60, 9), generator=torch.Generator().manual_seed(4))
 STEP = 0.5

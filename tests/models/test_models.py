@@ -5,14 +5,14 @@ import pytest
 import torch
 from torch import nn
 
-from raysim.core import streams
-from raysim.core.interfaces import Dataset
-from raysim.core.losses import CrossEntropy
-from raysim.core.plugin import ConfigError
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.linear_chain import find_chain
+from raysim._core import streams
+from raysim._core.interfaces import Dataset
+from raysim._core.losses import CrossEntropy
+from raysim._core.plugin import ConfigError
 from raysim.models import CNN, MLP, CharGRU, CharLSTM, Custom, DenseNet, DenseNet121, FedCNN, Linear, ResNet
-from raysim.network import torch_generator
-from raysim.network.chain import find_chain
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 N = 5
 

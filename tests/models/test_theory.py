@@ -5,14 +5,14 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core import streams
-from raysim.core.losses import SquaredError
-from raysim.engine.forms import InPlace, Loop
+from raysim._clients.backends import InPlace, Loop
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._core import streams
+from raysim._core.losses import SquaredError
 from raysim.models import DeepReLU, TwoLayer
-from raysim.network import torch_generator
-from raysim.network.batch import Batch
-from raysim.network.function import NetworkFunction
-from tests.experiments import arrays, digits
+from tests.support.experiments import arrays, digits
 
 
 def dataset(features=20, outputs=3):

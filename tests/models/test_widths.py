@@ -8,8 +8,8 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
+from raysim._clients.neural_network.running_statistics import row_of
 from raysim.models import CNN, MLP, ByClient, Custom, Widths
-from raysim.network.running_statistics import row_of
 
 DATA = rs.data.Digits().load()
 X = torch.tensor(DATA.x_test[:6])

@@ -6,11 +6,11 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.core import streams
-from raysim.core.losses import CrossEntropy, SquaredError
-from raysim.engine.forms import Loop
-from raysim.network.batch import Batch
-from raysim.network.function import NetworkFunction
+from raysim._clients.backends import Loop
+from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._core import streams
+from raysim._core.losses import CrossEntropy, SquaredError
 from raysim.objectives import Adversarial
 from tests.objectives.attacked import attacked
 

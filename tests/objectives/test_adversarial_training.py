@@ -9,25 +9,25 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.channel.answer import answer
-from raysim.channel.exchange import Exchange
-from raysim.core import streams
-from raysim.core.interfaces import Objective, Optimizer
-from raysim.engine.forms import Loop, Stacked, compiled
-from raysim.engine.host import Host, Setup
-from raysim.engine.round_plan import plan_round
-from raysim.network.batch import Batch
-from raysim.network.function import NetworkFunction
+from raysim._clients.backends import Loop, Stacked, compiled
+from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.round_plan import plan_round
+from raysim._clients.worker import Host, Setup
+from raysim._coordinator.invariants.run_rounds import play
+from raysim._coordinator.prepare import prepare
+from raysim._coordinator.worker_group import LocalFleet
+from raysim._core import streams
+from raysim._core.interfaces import Objective, Optimizer
+from raysim._exchange.channel.block_reply import answer
+from raysim._exchange.channel.exchange import Exchange
 from raysim.objectives import Adversarial
-from raysim.runtime.actors.local_fleet import LocalFleet
-from raysim.runtime.laws.playing import play
-from raysim.runtime.prepare import prepare
-from tests import laws
-from tests.experiments import arrays, digits
-from tests.hosts import Hosts
 from tests.objectives.attacked import attacked
 from tests.rules.flat import average
-from tests.workers import workers_of
+from tests.support import invariants
+from tests.support.experiments import arrays, digits
+from tests.support.personal_models import workers_of
+from tests.support.workers import Hosts
 
 SPHERE = {"data": rs.data.UnitSphere(rs.data.Digits()), "model": rs.models.DeepReLU(width=16, depth=2)}
 
@@ -210,7 +210,7 @@ def test_bits_do_not_depend_on_actors(norm):
     fields = SPHERE if norm == "sphere" else {}
     ready = prepare(digits(local=adversarial(radius=0.2, norm=norm, steps=3), rounds=3, **fields))
     fleets = LocalFleet(ready.setup), Hosts(ready.setup, 2)
-    laws.assert_same(*(play(ready, fleet) for fleet in fleets))
+    invariants.assert_same(*(play(ready, fleet) for fleet in fleets))
 
 
 # ---- what is refused -------------------------------------------------------------------------------------------

@@ -4,8 +4,8 @@ import torch
 from torch.nn.utils import vector_to_parameters
 
 import raysim as rs
-from tests.experiments import digits
 from tests.rules.flat import ByHand, average
+from tests.support.experiments import digits
 
 
 def two_steps(optimizer, **changes):

@@ -6,18 +6,18 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.core.losses import CrossEntropy
-from raysim.engine.forms import FORMS, Form, compiled
-from raysim.engine.forms.step import BatchObjective
-from raysim.engine.terms import Term
-from raysim.engine.training.local_training import LocalStep
-from raysim.network.batch import Batch
-from raysim.network.function import NetworkFunction
+from raysim._clients.backends import FORMS, Form, compiled
+from raysim._clients.backends.local_step import BatchObjective
+from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.regularisers import Term
+from raysim._clients.training.local_training import LocalStep
+from raysim._coordinator.run_driver import coordinator_of
+from raysim._core.losses import CrossEntropy
 from raysim.optimizers import Armijo, PolyakStep
-from raysim.runtime.conduct import coordinator_of
 from tests.compressors.senders import largest
-from tests.experiments import arrays, digits
 from tests.optimizers.clients_by_hand import WithLoss, naive_search
+from tests.support.experiments import arrays, digits
 
 GEN = torch.Generator().manual_seed(0)
 

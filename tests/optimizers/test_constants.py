@@ -9,7 +9,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.core.plugin import ConfigError
+from raysim._core.plugin import ConfigError
 from raysim.optimizers import Constants, estimate_constants, tangent_features
 
 NODES, WEIGHTS = np.array([0.0, 3**0.5, -(3**0.5)]), np.array([4, 1, 1])

@@ -7,10 +7,10 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core.plugin import ConfigError
-from raysim.core.server import Server
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
 from raysim.optimizers import SGD, MaSS
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 STEPS, P = 30, 5
 CURVATURE = np.linspace(0.1, 2, P)

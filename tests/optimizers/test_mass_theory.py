@@ -11,11 +11,11 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core import streams
-from raysim.engine.forms import InPlace
-from raysim.network import torch_generator
-from raysim.network.batch import Batch
-from raysim.network.function import NetworkFunction
+from raysim._clients.backends import InPlace
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._core import streams
 from raysim.optimizers import SGD, MaSS
 from tests.optimizers.test_constants import decoupled
 

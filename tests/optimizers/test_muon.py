@@ -8,9 +8,9 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.network.hidden_matrices import hidden_matrices, stacked_experts
-from tests.experiments import arrays, digits
-from tests.reference.steps import Steps
+from raysim._clients.neural_network.hidden_matrices import hidden_matrices, stacked_experts
+from tests.support.experiments import arrays, digits
+from tests.system.reference.steps import Steps
 from tests.tuning import stacks
 
 O = rs.optimizers

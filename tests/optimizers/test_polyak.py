@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.engine.forms import compiled
+from raysim._clients.backends import compiled
 from raysim.optimizers import PolyakStep
 from tests.optimizers.clients_by_hand import WithLoss, two_steps
 

@@ -10,11 +10,11 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core.interfaces import Optimizer
-from raysim.engine.terms import Term, correction, proximal
+from raysim._clients.regularisers import Term, correction, proximal
+from raysim._core.interfaces import Optimizer
 from raysim.optimizers import Armijo, PolyakStep
-from tests.experiments import digits
 from tests.rules.test_late import COHORT, SIZES, STEPS, World, few
+from tests.support.experiments import digits
 
 CAP, C = 2.0, 0.7
 

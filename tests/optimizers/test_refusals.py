@@ -5,7 +5,7 @@ import math
 import pytest
 
 import raysim as rs
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 o = rs.optimizers
 

@@ -1,11 +1,11 @@
-"""SAM and ASAM against their papers' formulas, in float64; clients train with SAM in ``tests/reference``."""
+"""SAM and ASAM against their papers' formulas, in float64; clients train with SAM in ``tests/system/reference``."""
 
 import numpy as np
 import pytest
 import torch
 
 import raysim as rs
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 SAM, ASAM = rs.optimizers.SAM, rs.optimizers.ASAM
 CURVES = np.array([[3.0, 1.0, 0.2], [0.5, 2.0, 1.0]])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raysim.core.plugin import at_round
+from raysim._core.plugin import at_round
 from raysim.optimizers import SGD, Constant, Cosine, InverseSqrt, Step, WarmUp
 
 

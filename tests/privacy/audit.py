@@ -17,8 +17,8 @@ from torch import nn
 
 import raysim as rs
 from raysim import parts
-from raysim.engine.rows.personal_layers import whole_model
-from raysim.runtime.conduct import coordinator_of
+from raysim._clients.rows.personal_layers import whole_model
+from raysim._coordinator.run_driver import coordinator_of
 
 DELTA = 0.05
 FAR = 1e4  # a target so far away that every row and gradient is clipped

@@ -3,8 +3,8 @@
 import pytest
 import torch
 
-from raysim.channel.sender import Sender
-from raysim.core import streams
+from raysim._core import streams
+from raysim._exchange.channel.sender import Sender
 
 
 def sender(C, first=0, round=0, known=None):

@@ -5,11 +5,11 @@ import warnings
 import pytest
 
 import raysim as rs
+from raysim._exchange.rule import Rule
+from raysim._experiment.config.reading import build
+from raysim._experiment.config.registry import classes
 from raysim.privacy import AdaptiveClip, Clip, GaussianMechanism
-from raysim.rule import Rule
-from raysim.spec.reading import build
-from raysim.spec.registry import classes
-from tests.experiments import arrays, needs_of
+from tests.support.experiments import arrays, needs_of
 
 RULES = {name: build(cls, cls.example_fields[0], "rule") for name, cls in classes(Rule).items()}
 DATA = arrays()

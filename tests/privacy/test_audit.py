@@ -5,9 +5,9 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from raysim.channel.ledger import Ledger
+from raysim._coordinator.privacy.guarantee import Guarantee
+from raysim._exchange.channel.round_ledger import Ledger
 from raysim.privacy import GaussianMechanism
-from raysim.runtime.privacy.guarantee import Guarantee
 from tests.privacy import audit
 
 

@@ -7,12 +7,12 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.channel.server_context import ServerContext
-from raysim.core import streams
-from raysim.core.interfaces import Rule
-from raysim.engine.round_plan import cohort_ids
-from tests.experiments import digits
+from raysim._clients.round_plan import cohort_ids
+from raysim._core import streams
+from raysim._core.interfaces import Rule
+from raysim._exchange.channel.server_context import ServerContext
 from tests.privacy.senders import sender
+from tests.support.experiments import digits
 
 AdaptiveClip, Clip = rs.privacy.AdaptiveClip, rs.privacy.Clip
 

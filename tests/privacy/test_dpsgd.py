@@ -11,15 +11,15 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.core import streams
-from raysim.engine.private import clipped, draws
-from raysim.planning.dry_run import start_and_resume
-from raysim.privacy import examples
-from raysim.runtime.conduct import coordinator_of
-from tests import laws
-from tests.experiments import digits, same, stop_after
+from raysim._clients.dpsgd import batches_and_noise, clipped_gradients
+from raysim._coordinator.run_driver import coordinator_of
+from raysim._core import streams
+from raysim._tools.planning.dry_run import start_and_resume
+from raysim.privacy import example_accounting
 from tests.privacy.networks import NETWORKS, one_step
-from tests.reference import private as plain
+from tests.support import invariants
+from tests.support.experiments import digits, same, stop_after
+from tests.system.reference import private as plain
 
 DPSGD, SGD, R = rs.privacy.DPSGD, rs.optimizers.SGD, rs.rules
 SIZES, BUDGET = (40, 80, 160), DPSGD(1.0, epsilon=2.0)
@@ -73,7 +73,7 @@ def by_hand(sim, clip):
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("name", NETWORKS)
 def test_a_step_without_noise_is_that_of_examples_clipped_one_by_one(name, monkeypatch):
-    monkeypatch.setitem(clipped.NUMBERS, "cpu", 3000)  # so that batches are cut into pieces
+    monkeypatch.setitem(clipped_gradients.NUMBERS, "cpu", 3000)  # so that batches are cut into pieces
     sim = one_step(name, DPSGD(clip=0.3, noise_multiplier=0))
     coordinator = coordinator_of(sim)
     after, (wanted, long) = coordinator.step().x_P, by_hand(sim, 0.3)
@@ -146,7 +146,7 @@ def test_a_sweep_trains_each_experiment_privately(tmp_path):
 
 def test_the_noise_is_normal_and_independent():
     noise = torch.empty(3, 100_001)
-    draws.write_noise(noise, np.array([5, 6, -7]), torch.tensor([[1.0], [1.0], [3.0]]))
+    batches_and_noise.write_noise(noise, np.array([5, 6, -7]), torch.tensor([[1.0], [1.0], [3.0]]))
     noise[2] /= 3
     halves = torch.cat([noise[:, :50_000], noise[:, 50_001:], noise[:, 1:50_001]]).double()
     torch.testing.assert_close(halves.cov(), torch.eye(9).double(), rtol=0, atol=0.02)
@@ -168,14 +168,14 @@ def test_the_noise_of_a_run_has_the_stated_variance(model):
 def test_batches_are_poisson_samples(size, rate):
     taken = np.zeros((4000, size))
     for row, key in zip(taken, streams.bits(streams.key(0), len(taken)).tolist(), strict=True):
-        np.add.at(row, draws.poisson_batch(key, size, rate), 1)
+        np.add.at(row, batches_and_noise.poisson_batch(key, size, rate), 1)
     assert taken.max() == 1
     assert abs(taken.mean(0) - rate).max() < 4 * math.sqrt(rate * (1 - rate) / len(taken))
     assert taken.sum(1).var() == pytest.approx(size * rate * (1 - rate), rel=0.1)
 
 
 def test_a_batch_may_need_several_draws():
-    batch = draws.poisson_batch(1, 10**12, 1e-7)
+    batch = batches_and_noise.poisson_batch(1, 10**12, 1e-7)
     assert abs(len(batch) - 1e5) < 1300
     assert (np.diff(batch) > 0).all()
     assert 0.999e12 < batch[-1] < 1e12
@@ -206,15 +206,17 @@ def test_no_noise_is_used_twice_and_every_gradient_is_counted():
 
 @pytest.mark.parametrize(("rate", "sigma"), [(1e-4, 0.5), (0.01, 1.1), (0.3, 4.0), (0.9, 0.2), (1.0, 2.0)])
 def test_divergences_are_those_of_dp_accounting(rate, sigma):
-    dp, whole = pytest.importorskip("dp_accounting"), examples.ORDERS % 1 == 0
+    dp, whole = pytest.importorskip("dp_accounting"), example_accounting.ORDERS % 1 == 0
     event = dp.PoissonSampledDpEvent(rate, dp.GaussianDpEvent(sigma))
-    wanted = dp.rdp.RdpAccountant(examples.ORDERS[whole]).compose(event).rdp
-    np.testing.assert_allclose(examples.divergences(rate, sigma)[whole], wanted, rtol=1e-6, atol=1e-13)
+    wanted = dp.rdp.RdpAccountant(example_accounting.ORDERS[whole]).compose(event).rdp
+    np.testing.assert_allclose(
+        example_accounting.divergences(rate, sigma)[whole], wanted, rtol=1e-6, atol=1e-13
+    )
 
 
 def test_the_epsilon_of_opacus():
     """What Opacus 1.6 gives for 60 steps."""
-    assert examples.epsilon(1 / 16, 1.0, 60, 1e-5) == pytest.approx(4.105884, abs=1e-6)
+    assert example_accounting.epsilon(1 / 16, 1.0, 60, 1e-5) == pytest.approx(4.105884, abs=1e-6)
 
 
 @pytest.mark.parametrize(
@@ -314,7 +316,9 @@ def test_the_same_bits_on_any_hosts(model, tmp_path):
     local = rs.Local(
         SGD(lr=0.1, momentum=0.5), steps=2, batch_size=8, keep_state=True, privacy=DPSGD(1.0, 1.0)
     )
-    laws.assert_same_everywhere(laws.ragged(R.Averaging(), local, model=model, rounds=3), tmp_path)
+    invariants.assert_same_everywhere(
+        invariants.ragged(R.Averaging(), local, model=model, rounds=3), tmp_path
+    )
 
 
 def test_the_name_means_gossip_as_a_rule_and_privacy_in_local():

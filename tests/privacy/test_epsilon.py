@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.engine.round_plan import cohort_ids
-from tests.experiments import digits
+from raysim._clients.round_plan import cohort_ids
+from tests.support.experiments import digits
 
 AdaptiveClip, Clip, Gaussian = rs.privacy.AdaptiveClip, rs.privacy.Clip, rs.privacy.GaussianMechanism
 UNIFORM = rs.rules.Averaging(weighting="uniform")

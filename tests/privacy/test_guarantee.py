@@ -8,14 +8,14 @@ import torch
 
 import raysim as rs
 from raysim import parts
-from raysim.runtime.earlier.format_4_privacy import wrong_privacy_in_format_4
-from raysim.runtime.prepare import prepare
-from raysim.runtime.privacy.guarantee import Guarantee
-from raysim.stopping import Ending
-from tests.experiments import digits
+from raysim._coordinator.legacy.format_4_privacy import wrong_privacy_in_format_4
+from raysim._coordinator.prepare import prepare
+from raysim._coordinator.privacy.guarantee import Guarantee
+from raysim._experiment.stopping import Ending
 from tests.privacy.own_parts import Adding, update
 from tests.privacy.test_unrelated_data import FIRST, OPTIONS, experiment
 from tests.selection.small import clients
+from tests.support.experiments import digits
 
 P = rs.privacy
 EQUAL = rs.rules.Averaging(weighting="uniform")

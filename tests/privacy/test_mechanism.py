@@ -9,14 +9,14 @@ import torch
 from scipy.stats import chi2
 
 import raysim as rs
-from raysim.core import streams
-from raysim.core.interfaces import Rule
-from raysim.engine.round_plan import cohort_ids
-from raysim.runtime.conduct import coordinator_of
-from tests.experiments import digits
+from raysim._clients.round_plan import cohort_ids
+from raysim._coordinator.run_driver import coordinator_of
+from raysim._core import streams
+from raysim._core.interfaces import Rule
 from tests.privacy.senders import sender
 from tests.rules.flat import ByHand
-from tests.workers import Stepwise
+from tests.support.experiments import digits
+from tests.support.personal_models import Stepwise
 
 AdaptiveClip, Clip, Gaussian = rs.privacy.AdaptiveClip, rs.privacy.Clip, rs.privacy.GaussianMechanism
 UNIFORM = rs.rules.Averaging(weighting="uniform")

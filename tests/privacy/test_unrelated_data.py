@@ -12,12 +12,13 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim import parts, spec
-from raysim.engine.rows.personal_layers import whole_model
-from raysim.runtime.conduct import coordinator_of
-from raysim.runtime.privacy.guarantee import Guarantee
-from tests.laws import local_for
+from raysim import parts
+from raysim._clients.rows.personal_layers import whole_model
+from raysim._coordinator.privacy.guarantee import Guarantee
+from raysim._coordinator.run_driver import coordinator_of
+from raysim._experiment import config
 from tests.privacy import own_parts
+from tests.support.invariants import local_for
 
 P, R, D = rs.privacy, rs.rules, rs.devices
 NORM, NOISE = 1e-9, 1e7
@@ -96,7 +97,7 @@ def verdict(level, **fields):
 
 
 def every(*kinds):
-    found = [(name, spec.examples(part)) for kind in kinds for name, part in spec.classes(kind).items()]
+    found = [(name, config.examples(part)) for kind in kinds for name, part in config.classes(kind).items()]
     return [pytest.param(part, id=f"{name}-{i}") for name, many in found for i, part in enumerate(many)]
 
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import ClassVar
 
-from raysim.core.interfaces import Rule
+from raysim._core.interfaces import Rule
 
 
 @dataclass(frozen=True)

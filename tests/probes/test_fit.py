@@ -6,7 +6,7 @@ import pytest
 
 import raysim as rs
 from raysim.probes import GradientDeviation
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 
 def table(a, b, rounds=12, noise=0.0):

@@ -6,9 +6,9 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.engine.batches import ShardedSet
+from raysim._clients.batches import ShardedSet
 from raysim.probes import NoiseScale
-from tests.experiments import digits
+from tests.support.experiments import digits
 from tests.tuning.regimes.least_squares import SPECTRUM, least_squares
 
 STILL = rs.Local(rs.optimizers.SGD(lr=1e-12), steps=1, batch_size=8)

@@ -6,9 +6,9 @@ import torch
 
 import raysim as rs
 from raysim.probes import Consensus, Drift, GradientDeviation, GradientVariance
-from tests.experiments import digits
 from tests.probes import naive
 from tests.probes.own import Halfway
+from tests.support.experiments import digits
 
 RING = rs.topologies.Ring()
 ALL = (GradientDeviation(), GradientVariance(), Consensus(), Drift())

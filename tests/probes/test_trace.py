@@ -6,12 +6,12 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core.interfaces import Probe
+from raysim._core.interfaces import Probe
 from raysim.probes import Consensus, Drift, GradientDeviation, GradientVariance
-from tests.experiments import digits, ran, same
-from tests.laws import ragged
 from tests.probes.own import Halfway
-from tests.rules.test_laws import FEW, RULES as EVERY, local_for
+from tests.rules.test_invariants import FEW, RULES as EVERY, local_for
+from tests.support.experiments import digits, ran, same
+from tests.support.invariants import ragged
 
 ALL = (GradientDeviation(), GradientVariance(), Consensus(), Drift())
 KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)
@@ -64,7 +64,7 @@ def test_resumed(tmp_path):
 
 
 def test_only_rounds_that_are_evaluated():
-    from raysim.report.events import RoundDone
+    from raysim._report.events import RoundDone
 
     coordinator, outcome = ran(digits(rounds=5, evaluate_every=2, probes=ALL))
     rows = outcome.rows

@@ -5,8 +5,8 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim.report.bandwidth import tables_of_times
-from tests.experiments import digits
+from raysim._report.bandwidth import tables_of_times
+from tests.support.experiments import digits
 
 RATES = [1e4, 1e6]
 

@@ -8,12 +8,13 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim import describe, spec
+from raysim._experiment import config
+from raysim._report import columns, progress, units
+from raysim._tools import describe
 from raysim.parts import Attack, Compressor, Metric, Objective, Optimizer, Privacy, Probe, Rule
-from raysim.report import columns, progress, units
 from raysim.tuning import Regimes, sweep
-from tests.experiments import needs_of
-from tests.laws import local_for
+from tests.support.experiments import needs_of
+from tests.support.invariants import local_for
 
 DIGITS = rs.data.Digits().load()
 X, Y = torch.as_tensor(DIGITS.x_train[:120]), torch.as_tensor(DIGITS.y_train[:120])
@@ -52,7 +53,7 @@ class Overflow(Objective):
 
 
 def every(kind):
-    return [part for cls in spec.classes(kind).values() for part in spec.examples(cls)]
+    return [part for cls in config.classes(kind).values() for part in config.examples(cls)]
 
 
 def experiments():
@@ -78,7 +79,7 @@ def experiments():
 
     yield {"evaluation": rs.Evaluation(test_sets=[rs.TestSet("low", labels=(0, 1))])}
     yield {"local": rs.Local(train=lambda model, loader: None)}
-    metrics = [cls() for cls in spec.classes(Metric).values() if cls is not rs.metrics.OwnMetric]
+    metrics = [cls() for cls in config.classes(Metric).values() if cls is not rs.metrics.OwnMetric]
     of_numbers = tuple(m for m in metrics if isinstance(m, (rs.metrics.R2, rs.metrics.MeanAbsoluteError)))
     held = {"test": 0.2, "validation": 0.2, "unseen": 0.2}
     yield {"evaluation": rs.Evaluation(**held, metrics=tuple(m for m in metrics if m not in of_numbers))}
@@ -129,7 +130,7 @@ def descriptions(table, name):
 
 def test_every_column_has_one_description_and_every_description_a_column(seen):
     unexplained = sorted(pair for pair in seen if len(descriptions(*pair)) != 1)
-    assert unexplained == [], "Describe each of these once in raysim/report/columns.py."
+    assert unexplained == [], "Describe each of these once in raysim/_report/columns.py."
     used = {(table, column.name) for table, name in seen for column in descriptions(table, name)}
     assert {
         (group.table, column.name) for group in columns.GROUPS for column in group.columns
@@ -149,7 +150,7 @@ def test_conditions_name_parts_and_fields_that_exist():
 
 
 def test_directions_are_those_of_the_metrics():
-    for metric in (cls() for cls in spec.classes(Metric).values() if cls is not rs.metrics.OwnMetric):
+    for metric in (cls() for cls in config.classes(Metric).values() if cls is not rs.metrics.OwnMetric):
         assert (
             units.direction(metric.column) == units.direction(f"own_{metric.column}_worst") == metric.better
         )

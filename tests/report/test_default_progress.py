@@ -8,7 +8,7 @@ import warnings
 import pytest
 
 import raysim as rs
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 
 def on_a_terminal(monkeypatch, **options):

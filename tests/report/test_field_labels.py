@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from raysim.report.field_labels import field_label, field_labels
+from raysim._report.field_labels import field_label, field_labels
 
 LABELS = {
     "local.optimizer.lr": "learning rate",

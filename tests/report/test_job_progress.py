@@ -8,11 +8,11 @@ from types import SimpleNamespace
 import pytest
 from rich.cells import cell_len
 
-from raysim.report import job_tracker
-from raysim.report.events import Waiting
-from raysim.report.job_display import draw_progress
-from raysim.report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded, Started
-from raysim.report.job_progress import SILENCE, JobProgress
+from raysim._report import job_tracker
+from raysim._report.events import Waiting
+from raysim._report.job_display import draw_progress
+from raysim._report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded, Started
+from raysim._report.job_progress import SILENCE, JobProgress
 
 
 @pytest.fixture

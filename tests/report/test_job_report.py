@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.report.job_answer import print_answer
-from raysim.report.job_report import JobReport
-from raysim.report.written_table import WrittenTable
-from tests.commands import call
-from tests.study.small import EXPERIMENT, TEXT
+from raysim._report.formatted_table import WrittenTable
+from raysim._report.job_report import JobReport
+from raysim._report.job_summary import print_answer
+from tests.jobs.study.small import EXPERIMENT, TEXT
+from tests.support.commands import call
 from tuning import papers
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*too few examples to hold one out")

@@ -11,8 +11,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from raysim.core.plugin import ConfigError
-from raysim.report.plots import curves, literal, overview
+from raysim._core.plugin import ConfigError
+from raysim._report.plots import curves, literal, overview
 from tests.report.drawn import drawn
 
 

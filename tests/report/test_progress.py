@@ -9,11 +9,11 @@ import pytest
 import torch
 from rich.console import Console
 
-from raysim.report.events import Ended, Evaluated, Ready, Resumed, RoundDone, Saved, Timed, Warned
-from raysim.report.progress import RunProgress
-from raysim.result import Result
-from tests.experiments import digits
-from tests.processes import can_end_within
+from raysim._experiment.result import Result
+from raysim._report.events import Ended, Evaluated, Ready, Resumed, RoundDone, Saved, Timed, Warned
+from raysim._report.progress import RunProgress
+from tests.support.experiments import digits
+from tests.support.processes import can_end_within
 
 
 def events(rounds):

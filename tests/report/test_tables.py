@@ -7,9 +7,9 @@ import pandas as pd
 import pytest
 from rich.console import Console
 
-from raysim.core.plugin import ConfigError
-from raysim.report import units
-from raysim.report.tables import comparison, comparison_table, summary
+from raysim._core.plugin import ConfigError
+from raysim._report import units
+from raysim._report.tables import comparison, comparison_table, summary
 
 
 def run(losses, accuracies):

@@ -9,8 +9,8 @@ from hypothesis import given, settings, strategies as st
 from rich.cells import cell_len
 from rich.console import Console
 
-from raysim.report.above_display import output_above
-from raysim.report.written_table import WrittenTable
+from raysim._report.formatted_table import WrittenTable
+from raysim._report.output_above_progress import output_above
 
 WORDS = st.lists(
     st.sampled_from(["FedAvg", "uplink", "local.optimizer.lr=0.1,", "日本語", "(+1.2,"]),

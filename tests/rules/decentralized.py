@@ -8,7 +8,7 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.experiments import arrays, ran
+from tests.support.experiments import arrays, ran
 
 FEATURES, CLASSES = 5, 3
 P = CLASSES * FEATURES + CLASSES

@@ -7,8 +7,8 @@ from dataclasses import replace
 import numpy as np
 import torch
 
-from raysim.bench.workloads import WORKLOADS, simulation
-from tests.workers import Worker
+from raysim._tools.bench.workloads import WORKLOADS, simulation
+from tests.support.personal_models import Worker
 
 
 class Fleet:

@@ -7,8 +7,8 @@ from torch.nn import functional as F
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 import raysim as rs
-from raysim.engine.round_plan import cohort_ids
-from tests.experiments import digits
+from raysim._clients.round_plan import cohort_ids
+from tests.support.experiments import digits
 
 
 def sampled(rule, **changes):

@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.channel.abstaining import Abstaining, abstaining
+from raysim._exchange.channel.sign_abstention import Abstaining, abstaining
 from tests.compressors.examples import ALL, innermost
 from tests.compressors.senders import P, rows, sender
 from tests.rules.flat import ByHand

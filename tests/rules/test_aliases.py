@@ -4,17 +4,18 @@ import pytest
 import yaml
 
 import raysim as rs
-from raysim import describe, spec
-from raysim.core.interfaces import Rule
+from raysim._core.interfaces import Rule
+from raysim._experiment import config
+from raysim._tools import describe
 from raysim.rules.aliases import ALIASES
-from tests.runtime.folder.runs import refused
+from tests.coordinator.run_folder.runs import refused
 
 SERVER = {"beta2": 0.99, "eps": 1e-3, "initial": 1e-6}
 
 
 def written(text):
     """The rule that a file's text stands for."""
-    return spec.read_value(Rule, yaml.safe_load(text), "rule")
+    return config.read_value(Rule, yaml.safe_load(text), "rule")
 
 
 @pytest.mark.parametrize(
@@ -51,7 +52,7 @@ def written(text):
 )
 def test_aliases_equal_their_rules(text, rule):
     assert written(text) == rule
-    assert spec.to_plain(rule)["name"] == type(rule).__name__
+    assert config.to_plain(rule)["name"] == type(rule).__name__
 
 
 @pytest.mark.parametrize(

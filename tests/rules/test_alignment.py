@@ -8,8 +8,8 @@ import torch
 from torch.nn import functional as F
 
 import raysim as rs
-from tests.experiments import digits
 from tests.rules.flat import ByHand, sampled
+from tests.support.experiments import digits
 
 # ---- against naive implementations ---------------------------------------------------------------------------
 

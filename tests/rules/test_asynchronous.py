@@ -7,10 +7,10 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.runtime.earlier.checkpoint_choices import with_rounds_as_begun
-from raysim.stored import checkpoint
-from tests.experiments import arrays, same
+from raysim._coordinator.legacy.checkpoint_choices import with_rounds_as_begun
+from raysim._experiment.storage import checkpoint
 from tests.rules.event_loop import Fleet, close, speeds
+from tests.support.experiments import arrays, same
 
 N = 7
 
@@ -256,7 +256,7 @@ def test_dynamic_local_steps_are_rounded_down():
 
 def test_ad_psgd(tmp_path):
     """The neighbour is told by the rule; what becomes of both models is not."""
-    from raysim.core import streams
+    from raysim._core import streams
 
     file, seconds = speeds(tmp_path, N)
     rule = rs.rules.ADPSGD(topology=rs.topologies.Ring())

@@ -5,8 +5,8 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.experiments import digits, same
 from tests.rules.flat import ByHand, fedavg, on_quadratics
+from tests.support.experiments import digits, same
 
 SGD, torch_sgd = rs.optimizers.SGD, torch.optim.SGD
 NESTEROV = {"momentum": 0.9, "nesterov": True}

@@ -3,8 +3,8 @@
 import pytest
 
 import raysim as rs
-from tests.experiments import digits
-from tests.laws import local_for
+from tests.support.experiments import digits
+from tests.support.invariants import local_for
 
 r = rs.rules
 

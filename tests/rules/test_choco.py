@@ -20,7 +20,7 @@ from tests.rules.decentralized import (
     small,
     trained,
 )
-from tests.workers import Stepwise
+from tests.support.personal_models import Stepwise
 
 
 def top(v, k):

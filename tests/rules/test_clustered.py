@@ -11,10 +11,10 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.engine.examples.measured_sets import CLIENTS_TEST
+from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
+from raysim._coordinator.preparation.initial_models import initial_models
+from raysim._coordinator.prepare import prepare
 from raysim.parts import Rule, local_update
-from raysim.runtime.preparation.initial_models import initial_models
-from raysim.runtime.prepare import prepare
 
 R = rs.rules
 CLIENTS = range(6)

@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from tests.rules.decentralized import DIRECTED, RING, UNLINKED, N, P, final, quadratic, refused, small
-from tests.workers import Stepwise
+from tests.support.personal_models import Stepwise
 
 EDGES = 2 * N  # of a ring, both ways
 W = RING.mixing(N, 0).toarray()

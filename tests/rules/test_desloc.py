@@ -6,9 +6,9 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.rule_fit import warn_of_unread
-from tests.experiments import arrays
+from raysim._experiment.rule_checks import warn_of_unread
 from tests.rules.flat import ByHand, average
+from tests.support.experiments import arrays
 
 O = rs.optimizers
 ADAM = O.Adam(lr=0.02, eps=1e-3)

@@ -8,9 +8,9 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.rule_fit import warn_of_unread
-from tests.experiments import arrays, digits
+from raysim._experiment.rule_checks import warn_of_unread
 from tests.rules.flat import ByHand, average
+from tests.support.experiments import arrays, digits
 
 
 def test_equals_torch_optimizers_on_both_sides():

@@ -9,10 +9,10 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.core import streams
-from raysim.network import torch_generator
-from tests.experiments import arrays, same
-from tests.reference.draws import loss_draws
+from raysim._clients.neural_network import torch_generator
+from raysim._core import streams
+from tests.support.experiments import arrays, same
+from tests.system.reference.draws import loss_draws
 
 R = rs.rules
 GEN = R.FedGen(alpha=2.0, beta=0.5, decay=0.9, steps=4, lr=0.01, batch_size=6, hidden=7, noise=2)

@@ -5,8 +5,8 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.experiments import digits
-from tests.workers import Stepwise, few, played, wells, wells_gradient, workers_of
+from tests.support.experiments import digits
+from tests.support.personal_models import Stepwise, few, played, wells, wells_gradient, workers_of
 
 P_WORKERS = 5
 

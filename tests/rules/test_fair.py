@@ -7,8 +7,8 @@ from scipy.optimize import minimize
 
 import raysim as rs
 from raysim.rules.agnostic import on_simplex
-from tests.experiments import ran
 from tests.rules.flat import ByHand, on_quadratics, sampled
+from tests.support.experiments import ran
 
 r, SGD = rs.rules, rs.optimizers.SGD
 SMOOTH = rs.models.MLP(hidden=(16,), activation="tanh")

@@ -5,8 +5,8 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.experiments import digits, ran
 from tests.rules.flat import ByHand, average
+from tests.support.experiments import digits, ran
 
 SGD = rs.optimizers.SGD
 

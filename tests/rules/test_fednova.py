@@ -6,8 +6,8 @@ import torch
 
 import raysim as rs
 from raysim.rules.fednova import work
-from tests.experiments import digits
 from tests.rules.flat import ByHand, average
+from tests.support.experiments import digits
 
 SGD = rs.optimizers.SGD
 

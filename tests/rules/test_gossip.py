@@ -23,7 +23,7 @@ from tests.rules.decentralized import (
     small,
     trained,
 )
-from tests.workers import Stepwise
+from tests.support.personal_models import Stepwise
 
 
 def naive(sim, steps, lr=0.3):

@@ -12,11 +12,11 @@ from rich.console import Console
 from torch import nn
 
 import raysim as rs
-from raysim.channel.exchange import Tree
+from raysim._exchange.channel.exchange import Tree
+from raysim._report.tables import closing_table
 from raysim.parts import DataError, Rule, Table, local_update
-from raysim.report.tables import closing_table
-from tests.experiments import arrays, same
 from tests.rules.flat import ByHand, average, sampled
+from tests.support.experiments import arrays, same
 
 H, C, D = rs.rules.Hierarchical, rs.compressors, rs.devices
 GROUPS = (2, 0, 1, 0, 2, 2, 0, 1, 2, 2, 0, 2)

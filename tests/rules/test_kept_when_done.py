@@ -10,8 +10,8 @@ from torch import nn
 import raysim as rs
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.averaging import local_update
-from tests.experiments import digits, ran
 from tests.rules.flat import ByHand
+from tests.support.experiments import digits, ran
 
 SGD = rs.optimizers.SGD(lr=0.1)
 HEAD = 16 * 10 + 10

@@ -7,12 +7,12 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.engine.round_plan import cohort_ids
-from raysim.runtime.actors.local_fleet import LocalFleet
-from raysim.runtime.laws.playing import play
-from raysim.runtime.prepare import prepare
-from tests.hosts import Hosts
+from raysim._clients.round_plan import cohort_ids
+from raysim._coordinator.invariants.run_rounds import play
+from raysim._coordinator.prepare import prepare
+from raysim._coordinator.worker_group import LocalFleet
 from tests.rules.decentralized import problem, sgd, small
+from tests.support.workers import Hosts
 
 N, COHORT, ROUNDS, STEPS, LR = 9, 3, 14, 2, 0.3
 SIZES = np.array([3, 17, 8, 5, 21, 6, 4, 9, 7])
@@ -199,7 +199,7 @@ def test_late_clients_equal_a_naive_loop(rule, naive, changes):
 
 def test_easgd_ends_the_same_with_all_its_trials_in_a_stack():
     """The centre that a late worker meets is its own trial's."""
-    from tuning.population.population import Population
+    from tuning.vectorised.run_together import Population
 
     sims = [few(rs.rules.EASGD(beta=beta)) for beta in (0.4, 0.7)]
     for result, beta in zip(Population(sims).run(), (0.4, 0.7), strict=True):

@@ -5,10 +5,10 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.engine.terms import Pull
+from raysim._clients.regularisers import Pull
 from raysim.rules.leader import combine_pulls, groups_of
-from tests.experiments import digits
-from tests.workers import Stepwise, few, played, wells, wells_gradient, workers_of
+from tests.support.experiments import digits
+from tests.support.personal_models import Stepwise, few, played, wells, wells_gradient, workers_of
 
 N = 7
 KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)

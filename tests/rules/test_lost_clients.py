@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.experiments import arrays
+from tests.support.experiments import arrays
 
 CLIENTS, LOST, LR, ROUNDS = 7, 2, 0.1, 6
 SHARES = np.array_split(np.arange(60), CLIENTS)

@@ -5,11 +5,11 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core import streams
-from raysim.engine.round_plan import cohort_ids
-from tests.experiments import digits
+from raysim._clients.round_plan import cohort_ids
+from raysim._core import streams
 from tests.rules.votes import PLAIN, StochasticSign, moved, voting, with_gradients
-from tests.workers import Stepwise
+from tests.support.experiments import digits
+from tests.support.personal_models import Stepwise
 
 MajorityVote = rs.rules.MajorityVote
 N, D = 7, 8

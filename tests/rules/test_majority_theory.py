@@ -5,8 +5,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.channel.sender import Sender
-from raysim.core import streams
+from raysim._core import streams
+from raysim._exchange.channel.sender import Sender
 from tests.rules.votes import PLAIN, StochasticSign, moved
 
 MajorityVote = rs.rules.MajorityVote

@@ -6,8 +6,8 @@ import torch
 from torch import nn
 
 import raysim as rs
-from tests.experiments import arrays
 from tests.rules.flat import ByHand, average
+from tests.support.experiments import arrays
 
 
 def experiment(rule, workers):

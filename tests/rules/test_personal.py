@@ -6,10 +6,10 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.core.server import Server
+from raysim._core.server import Server
 from raysim.probes.replay import shared_values
-from tests.experiments import ran
 from tests.rules.flat import ByHand, on_quadratics, sampled
+from tests.support.experiments import ran
 
 r, SGD = rs.rules, rs.optimizers.SGD
 SMOOTH = rs.models.MLP(hidden=(16,), activation="tanh")

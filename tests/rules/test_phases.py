@@ -11,7 +11,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim import parts
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 X = torch.randn(36, 5, generator=torch.Generator().manual_seed(0))
 Y = torch.tensor([0, 1, 1] * 2 + [1, 2] * 5 + [0, 1, 2, 2, 2] * 4)

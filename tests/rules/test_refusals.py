@@ -3,8 +3,8 @@
 import pytest
 
 import raysim as rs
-from tests.experiments import digits
 from tests.rules.votes import PLAIN
+from tests.support.experiments import digits
 
 r, SGD, Armijo = rs.rules, rs.optimizers.SGD, rs.optimizers.Armijo
 VOTE, ALIGN = r.MajorityVote(vote=PLAIN, lr=0.1), r.GradAlign(beta=0.1)

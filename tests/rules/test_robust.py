@@ -5,9 +5,9 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core import streams
-from tests.experiments import digits
+from raysim._core import streams
 from tests.rules.flat import ByHand
+from tests.support.experiments import digits
 
 CLIENTS = 11
 EVERY = [

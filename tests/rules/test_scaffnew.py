@@ -5,9 +5,9 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core import streams
-from tests.experiments import digits
+from raysim._core import streams
 from tests.rules.flat import on_quadratics
+from tests.support.experiments import digits
 
 SGD, Scaffnew = rs.optimizers.SGD, rs.rules.Scaffnew
 DATA = rs.data.Quadratic(clients=6, dimension=4, examples=8, condition=4.0, curvature_spread=0.5)

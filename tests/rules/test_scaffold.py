@@ -7,9 +7,9 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.core.plugin import Schedule
-from tests.experiments import ran
+from raysim._core.plugin import Schedule
 from tests.rules.flat import ByHand, average, on_quadratics, sampled
+from tests.support.experiments import ran
 
 SGD, Scaffold = rs.optimizers.SGD, rs.rules.Scaffold
 OPTIONS = pytest.mark.parametrize("option", ["I", "II"])

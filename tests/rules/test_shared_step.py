@@ -6,8 +6,8 @@ import torch
 
 import raysim as rs
 from raysim.optimizers import SGD, Armijo
-from tests.experiments import digits
 from tests.rules.flat import ByHand
+from tests.support.experiments import digits
 
 CLIENTS = 6
 

@@ -9,9 +9,9 @@ from torch import nn
 
 import raysim as rs
 from raysim.parts import OverSenders
-from tests.experiments import arrays, digits, diverging
-from tests.reference.simulator import Simulator
-from tests.reference.test_pairs import differences
+from tests.support.experiments import arrays, digits, diverging
+from tests.system.reference.simulator import Simulator
+from tests.system.reference.test_pairs import differences
 
 R, O, C = rs.rules, rs.optimizers, rs.compressors
 ONE = rs.Local(O.SGD(0.01), steps=1, batch_size=8)

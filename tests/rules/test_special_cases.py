@@ -4,8 +4,8 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.experiments import digits
 from tests.rules.flat import sampled
+from tests.support.experiments import digits
 
 SGD, r = rs.optimizers.SGD, rs.rules
 INNER = rs.optimizers.AdamW(lr=0.003, beta2=0.95, weight_decay=0.1)

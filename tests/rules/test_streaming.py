@@ -9,12 +9,12 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.core.optimizer import Optimizer
+from raysim._coordinator.audit.schedule import Auditor
+from raysim._core.optimizer import Optimizer
 from raysim.rules.streaming import deal_layers
-from raysim.runtime.audit.schedule import Auditor
-from tests import laws
-from tests.experiments import arrays
 from tests.rules.flat import ByHand, average
+from tests.support import invariants
+from tests.support.experiments import arrays
 
 Streaming, O = rs.rules.StreamingDiLoCo, rs.optimizers
 ADAMW = O.AdamW(lr=rs.schedules.Cosine(0.02, steps=21), eps=1e-3, weight_decay=0.1)
@@ -101,7 +101,7 @@ def test_a_compressor_sees_the_fragments_layers():
 
 def test_error_feedback_gives_the_same_bits_everywhere(tmp_path):
     rule = Streaming(3, compressor=rs.compressors.Feedback(rs.compressors.PowerSGD(rank=1)))
-    laws.assert_same_everywhere(laws.late(rule, laws.local_for(rule)), tmp_path)
+    invariants.assert_same_everywhere(invariants.late(rule, invariants.local_for(rule)), tmp_path)
 
 
 SEEN = []

@@ -4,10 +4,10 @@ import numpy as np
 import torch
 
 import raysim as rs
-from raysim.engine.round_plan import Shards
-from raysim.selection.chosen import Roll
+from raysim._clients.round_plan import Shards
+from raysim.selection.chosen_ids import Roll
 from raysim.selection.pool import Pool
-from raysim.selection.reach import Reach
+from raysim.selection.reachable_clients import Reach
 
 MODEL = 32 * 2
 """Bits of the model."""

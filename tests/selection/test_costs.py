@@ -4,9 +4,9 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.runtime.timeline import timeline
-from tests.experiments import ran
+from raysim._coordinator.timeline import timeline
 from tests.selection.small import MODEL, clients, cohorts, sessions
+from tests.support.experiments import ran
 
 S, Chosen = rs.selection, rs.devices.Chosen
 LINKS = {"step_seconds": 3.0, "down": 64.0, "up": 32.0, "latency": 0.25}

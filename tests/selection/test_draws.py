@@ -8,7 +8,7 @@ import pytest
 from scipy.stats import binom, chisquare
 
 import raysim as rs
-from raysim.selection import reach
+from raysim.selection import reachable_clients
 from tests.selection.small import clients, pool
 
 ROUNDS = 500
@@ -28,7 +28,7 @@ def fits(seen, probability):
 @pytest.mark.parametrize("eligible", [None, SIZES < 30])
 @pytest.mark.parametrize("draw", [lambda p: p.draw_by_size(2), lambda p: p.draw(2, p.sizes_N)])
 def test_one_after_the_other_in_proportion(draw, eligible, tries, monkeypatch):
-    monkeypatch.setattr(reach, "TRIES", tries)
+    monkeypatch.setattr(reachable_clients, "TRIES", tries)
     p = SIZES[: 5 if eligible is None else 4]
     p = p / p.sum()
     wanted = {(a, b): p[a] * p[b] / (1 - p[a]) for a, b in itertools.permutations(range(len(p)), 2)}
@@ -69,7 +69,9 @@ def test_large_poisson_samples_have_binomial_sizes():
     "selection", [rs.selection.BySize(), rs.selection.Poisson(), rs.selection.RoundRobin()]
 )
 def test_a_round_does_not_look_at_all_clients(selection, monkeypatch):
-    looked, next = [], reach.Reach._next
-    monkeypatch.setattr(reach.Reach, "_next", lambda self, ids: looked.append(len(ids)) or next(self, ids))
+    looked, next = [], reachable_clients.Reach._next
+    monkeypatch.setattr(
+        reachable_clients.Reach, "_next", lambda self, ids: looked.append(len(ids)) or next(self, ids)
+    )
     assert len(selection.choose(pool([1] * 100_000, 10, eligible=np.arange(100_000) % 2 == 0)))
     assert sum(looked) < 500

@@ -9,7 +9,7 @@ from scipy.special import logsumexp
 from scipy.stats import norm
 
 import raysim as rs
-from raysim.core import streams
+from raysim._core import streams
 from raysim.privacy import accounting
 from tests.selection.small import MODEL, clients, cohorts
 

@@ -10,9 +10,9 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.experiment_file import read_file
+from raysim._experiment.experiment_file import read_file
 from raysim.topologies import ExplicitMixing, Graph
-from tests.experiments import digits
+from tests.support.experiments import digits
 
 KITE = nx.Graph([(3, 4), (0, 1), (1, 2), (2, 3), (4, 0), (0, 2)])
 PAIRS = list(KITE.edges)

@@ -5,8 +5,8 @@ import pytest
 from scipy.sparse import csr_array
 
 from raysim import topologies as T
-from raysim.core.interfaces import Topology
-from raysim.core.plugin import ConfigError
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import ConfigError
 from raysim.topologies import spectrum
 
 STATIC = [T.Ring(), T.OneSidedRing(), T.Grid(), T.Torus(), T.StaticExponential(), T.Star(), T.RandomRegular(3),

@@ -8,13 +8,14 @@ import pytest
 from scipy.sparse import csr_array
 from scipy.sparse.csgraph import connected_components
 
-from raysim import spec, topologies as T
-from raysim.core.interfaces import Topology
-from raysim.core.plugin import ConfigError
-from raysim.engine.rows.mixing import Mixing
+from raysim import topologies as T
+from raysim._clients.rows.gossip_mixing import Mixing
+from raysim._core.interfaces import Topology
+from raysim._core.plugin import ConfigError
+from raysim._experiment import config
 from raysim.topologies import random_graphs, random_push
 from raysim.topologies.random_graphs import _independent_edges
-from tests.processes import can_end_within
+from tests.support.processes import can_end_within
 
 PLAIN = [T.Ring(), T.OneSidedRing(), T.Grid(), T.Torus(), T.StaticExponential(), T.OnePeerExponential(), T.Star(),
          T.Complete()]  # fmt: skip
@@ -89,7 +90,7 @@ def test_random_push_gives_advice_that_one_client_can_follow():
 
 def test_every_topology_is_tested():
     tested = {type(t) for t in PLAIN + RANDOM} | {T.ExplicitMixing, T.Graph, T.RandomPush, T.RandomPairs}
-    assert tested == set(spec.classes(Topology).values())
+    assert tested == set(config.classes(Topology).values())
 
 
 @pytest.mark.parametrize("topology", [*PLAIN[:-1], T.RandomRegular(4), T.ErdosRenyi(0.002)], ids=repr)
@@ -281,9 +282,9 @@ def test_explicit_mixing_from_lists_and_arrays(form):
 
 
 def test_explicit_mixing_reads_and_writes_yaml():
-    built = spec.build(T.ExplicitMixing, {"matrix": [[0.5, 0.5], [0.5, 0.5]]}, "rule.topology")
+    built = config.build(T.ExplicitMixing, {"matrix": [[0.5, 0.5], [0.5, 0.5]]}, "rule.topology")
     assert built == T.ExplicitMixing(np.full((2, 2), 0.5))
-    assert spec.to_plain(built) == {"name": "ExplicitMixing", "matrix": [[0.5, 0.5], [0.5, 0.5]]}
+    assert config.to_plain(built) == {"name": "ExplicitMixing", "matrix": [[0.5, 0.5], [0.5, 0.5]]}
 
 
 def test_identity_and_swaps_are_allowed():

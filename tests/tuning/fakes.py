@@ -5,7 +5,7 @@ import math
 import numpy as np
 import pandas as pd
 
-from tuning.population import population
+from tuning.vectorised import run_together
 
 EXPERIMENT = """
 name: law
@@ -41,5 +41,5 @@ def laws(monkeypatch, needed):
         asked.append([s.local.optimizer.lr for s in simulations])
         return [curve(needed(s), s.rounds) for s in simulations]
 
-    monkeypatch.setattr(population, "run_group", run_all)
+    monkeypatch.setattr(run_together, "run_group", run_all)
     return asked

@@ -12,8 +12,8 @@ from rich.console import Console
 
 import raysim as rs
 from raysim.optimizers import SGD
-from tuning.definition import SweepDefinition, read_block
-from tuning.population import population
+from tuning.sweeps.definition import SweepDefinition, read_block
+from tuning.vectorised import run_together
 
 LR = "local.optimizer.lr"
 TEXT = """
@@ -69,7 +69,7 @@ def refused(said):
 
 def interrupt(monkeypatch, call):
     """Let Ctrl-C come in this call for a stack of runs; the stacks that were called for."""
-    run_group, stacks = population.run_group, []
+    run_group, stacks = run_together.run_group, []
 
     def interrupted(simulations, *given):
         stacks.append(simulations)
@@ -77,7 +77,7 @@ def interrupt(monkeypatch, call):
             raise KeyboardInterrupt
         return run_group(simulations, *given)
 
-    monkeypatch.setattr(population, "run_group", interrupted)
+    monkeypatch.setattr(run_together, "run_group", interrupted)
     return stacks
 
 

@@ -5,8 +5,8 @@
     python -m tests.tuning.speed_up costs MNIST_FOLDER    # measures COSTS
 
 The study, its searches and the scheduler are the real ones. Only the calls that workers make are replaced. They take
-the times in ``COSTS``, and return losses from the trainer of ``tests/verdicts`` on MNIST at 8 × 8, which needs g++.
-That trainer has no FedGA, so it trains FedProx instead, whose second field also makes it FedAvg at 0.
+the times in ``COSTS``, and return losses from the trainer of ``tests/system/verdicts`` on MNIST at 8 × 8, which needs
+g++. That trainer has no FedGA, so it trains FedProx instead, whose second field also makes it FedAvg at 0.
 """
 
 import argparse
@@ -24,14 +24,14 @@ import numpy as np
 import pandas as pd
 
 import raysim as rs
-from raysim.planning.virtual_clock import VirtualRunner
-from raysim.runtime.jobs import folder_runs, searches
-from raysim.runtime.jobs.runner import PoolRunner
-from raysim.runtime.preparation.reuse import Reuse
-from raysim.runtime.processes import Hardware
-from tests.verdicts import tasks, trainer
-from tuning.population import divisible, population, stack_runs
-from tuning.population.merging import NotStackable
+from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._jobs import folder_runs, searches
+from raysim._jobs.hardware_description import Hardware
+from raysim._jobs.runner import PoolRunner
+from raysim._tools.planning.virtual_clock import VirtualRunner
+from tests.system.verdicts import tasks, trainer
+from tuning.vectorised import run_together, splittable_stacks, stack_runs
+from tuning.vectorised.merge_hyperparameters import NotStackable
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "tuned_mnist.yaml"
 WIDE = 12
@@ -170,7 +170,7 @@ def confirm_on_ray(loss_of, seconds=120):
     """Run the default job with its costs scaled so that the virtual clock expects so many seconds."""
     import ray
 
-    from raysim.runtime.cluster import local_ray
+    from raysim._actors.cluster import local_ray
 
     losses = {}
     tune = {"seed": 0}
@@ -207,15 +207,15 @@ def count_cpu_seconds(function, *arguments, **options):
 def print_costs(folder):
     """Print the CPU times of a worker that has read the data and loaded the compiled loops."""
     study = read_study(f"data.root={folder}", "placement.threads=1")
-    train = functools.partial(count_cpu_seconds, population.run_group, tell=str, may_divide=True)
+    train = functools.partial(count_cpu_seconds, run_together.run_group, tell=str, may_divide=True)
     for label in COSTS:
         base = study.tuning.variants[label].definition.base
         trials = [base.replaced({"local.optimizer.lr": lr}) for lr in (0.06, 0.08, 0.1)]
         further = None
         with Reuse().active():
             train([base.replaced(rounds=2)])
-            assert divisible.is_divisible(trials) == divisible.may_be_divisible(base)
-            check = count_cpu_seconds(divisible.is_divisible, trials) / 3
+            assert splittable_stacks.is_divisible(trials) == splittable_stacks.may_be_divisible(base)
+            check = count_cpu_seconds(splittable_stacks.is_divisible, trials) / 3
             alone = train(trials[:1])
             with contextlib.suppress(NotStackable):
                 further = (train(trials) - alone) / 2

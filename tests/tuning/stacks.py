@@ -6,8 +6,8 @@ import torch
 import raysim as rs
 from raysim.optimizers import SGD
 from raysim.rules import Averaging
-from tests.experiments import arrays
-from tuning.population import Population
+from tests.support.experiments import arrays
+from tuning.vectorised import Population
 
 DATA = arrays(n=80)
 RATES = (0.02, 0.1, 0.4)

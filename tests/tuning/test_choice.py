@@ -4,11 +4,11 @@ import pytest
 
 import raysim as rs
 import tuning
-from tests.experiments import digits
+from tests.support.experiments import digits
 from tests.tuning.stacks import agree
-from tuning.population import Population
 from tuning.regimes import Regimes
 from tuning.regimes.regimes_config import RegimesConfig
+from tuning.vectorised import Population
 
 LR = {"local.optimizer.lr": [0.01, 0.1, 0.3, 1.0]}
 IID = rs.partitions.IID(clients=20)

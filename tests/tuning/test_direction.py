@@ -7,17 +7,17 @@ import pandas as pd
 import pytest
 
 import tuning
-from raysim.cli.comparing import compare_runs
-from raysim.report.tables import comparison, comparison_table
-from raysim.report.units import direction
+from raysim._jobs.study.curves_and_heat_maps import Grid
+from raysim._report.tables import comparison, comparison_table
+from raysim._report.units import direction
+from raysim._tools.cli.compare import compare_runs
 from raysim.rules import Averaging
-from raysim.study.summary import Grid
-from tests.study.small import tables
+from tests.jobs.study.small import tables
 from tests.tuning.fakes import EXPERIMENT
 from tests.tuning.parts import LR, TEXT, refused, shown, tiny
-from tuning.definition import SweepDefinition
 from tuning.regimes import Regimes
-from tuning.regimes.stepsize import Goal
+from tuning.regimes.learning_rate_search import Goal
+from tuning.sweeps.definition import SweepDefinition
 
 ASKED = r"Whether '{}' is better when it is large or when it is small is not known\. Say so with "
 
@@ -128,7 +128,7 @@ def test_a_comparison_asks():
 
 
 def test_the_command_takes_the_direction(monkeypatch, tmp_path, capsys):
-    monkeypatch.setattr("raysim.cli.comparing.tables", lambda folders: RUNS)
+    monkeypatch.setattr("raysim._tools.cli.compare.tables", lambda folders: RUNS)
     compare_runs(["good", "bad"], "fairness", "max", "round", tmp_path / "f.png")
     assert "≥" in capsys.readouterr().out
 

@@ -6,14 +6,14 @@ import signal
 import pytest
 
 import tuning
-from raysim.runtime.coordinator import Coordinator
-from raysim.runtime.jobs.runner import Runner
-from raysim.study.run_folders import metrics
+from raysim._coordinator.coordinator import Coordinator
+from raysim._jobs.runner import Runner
+from raysim._jobs.study.run_folders import metrics
 from tests.tuning.parts import LR, tiny
-from tuning import run_cache
-from tuning.population import run_all
-from tuning.regimes import noise
-from tuning.sweep_folder import Folder
+from tuning.regimes import noise_scale
+from tuning.storage import run_cache
+from tuning.storage.sweep_folder import Folder
+from tuning.vectorised import run_all
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def test_a_study_without_a_folder_ends(several):
 
 def test_noise_is_not_measured_on_half_a_run(several):
     with pytest.raises(KeyboardInterrupt):
-        noise.along(several[0])
+        noise_scale.along(several[0])
 
 
 def test_a_sweep_has_no_results_of_half_runs(several, tmp_path):

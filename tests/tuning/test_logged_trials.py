@@ -3,10 +3,10 @@
 import pytest
 
 import raysim as rs
-from raysim.core.plugin import ConfigError
-from raysim.runtime.listeners import logged_runs
-from tests.experiments import digits
-from tests.runtime.recording_logger import RecordingLogger
+from raysim._coordinator.listeners import logger_listener
+from raysim._core.plugin import ConfigError
+from tests.coordinator.recording_logger import RecordingLogger
+from tests.support.experiments import digits
 from tuning import sweep
 
 OVER = {"local.optimizer.lr": [0.05, 0.1]}
@@ -15,7 +15,7 @@ OVER = {"local.optimizer.lr": [0.05, 0.1]}
 @pytest.fixture
 def runs(monkeypatch):
     """What the logger of the tests has been told; it looks at no pictures."""
-    monkeypatch.setattr(logged_runs, "png", lambda figure: b"")
+    monkeypatch.setattr(logger_listener, "png", lambda figure: b"")
     RecordingLogger.runs.clear()
     return RecordingLogger.runs
 

@@ -5,13 +5,13 @@ import math
 import pytest
 
 import tuning
-from tests.commands import call
+from tests.support.commands import call
 from tests.tuning.fakes import EXPERIMENT, laws
 from tests.tuning.parts import LR, TEXT, defined, shown, tiny
-from tuning.records import Run
 from tuning.regimes import Regimes
 from tuning.results import figures
 from tuning.results.table import line, summary_table, table_with_units
+from tuning.storage.run_records import Run
 from tuning.sweep import NoBest, Sweep
 
 OPTIONS = {"metric": "client_updates", "at": {"accuracy": 0.87}, "seeds": 3}

@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.engine.machine.allocator import MB, resident
-from raysim.runtime.jobs import hardware
+from raysim._clients.hardware.allocator import MB, resident
+from raysim._jobs import hardware_choice
 from tests.tuning.parts import LR, tiny
-from tuning.population import population
 from tuning.regimes import regimes
+from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 SLOW = pytest.mark.slow
@@ -26,8 +26,8 @@ def test_a_further_run_takes_as_many_calls_in_a_large_sweep_as_in_a_small_one(
     path, chunk, tmp_path, monkeypatch
 ):
     metrics = tiny().run(None).metrics
-    monkeypatch.setattr(population, "run_group", lambda runs, *_, **__: [metrics] * len(runs))
-    monkeypatch.setattr(hardware, "usable_cores", lambda: 2)  # so that it weighs further processes
+    monkeypatch.setattr(run_together, "run_group", lambda runs, *_, **__: [metrics] * len(runs))
+    monkeypatch.setattr(hardware_choice, "usable_cores", lambda: 2)  # so that it weighs further processes
 
     def count_calls(runs):
         values = [(i + 1) / 1000 for i in range(runs)]

@@ -19,8 +19,8 @@ class Halved(rs.optimizers.SGD):
 """
 SWEEP = """
 import raysim as rs, tuning
-from raysim.user_code.import_paths import is_own
-from raysim.service.packing import pack_upload
+from raysim._core.user_code.import_paths import is_own
+from raysim._tools.submit.upload import pack_upload
 
 local = rs.Local(tuning.Halved(lr=0.1), steps=1, batch_size=8)
 parts = dict(data=rs.data.Digits(), partition=rs.partitions.IID(4), model=rs.models.Linear())
@@ -48,11 +48,11 @@ def test_sweeps_run_beside_a_users_own_tuning(tmp_path, how):
 
 def test_both_names_give_the_same_modules(tmp_path):
     code = """
-import pickle, tuning, tuning.sweep, tuning.tune.schedulers as old
-import raysim.tuning.tune.schedulers as new, raysim
+import pickle, tuning, tuning.sweep, tuning.ray_tune.schedulers as old
+import raysim.tuning.ray_tune.schedulers as new, raysim
 from tuning.sweep import Sweep
 assert old is new and tuning is raysim.tuning and Sweep is tuning.Sweep and callable(tuning.sweep)
-assert pickle.loads(b"ctuning.tune.trainable\\nSweepTrial\\n.").__module__ == "raysim.tuning.tune.trainable"
+assert pickle.loads(b"ctuning.tune.trainable\\nSweepTrial\\n.").__module__ == "raysim.tuning.ray_tune.trainable"
 """
     python("-c", code, cwd=tmp_path)
 
@@ -61,7 +61,7 @@ def test_the_folder_is_found_where_a_job_unpacks_it(tmp_path):
     for name in ("raysim", "tuning"):
         shutil.copytree(ROOT / name, tmp_path / f"of_{name}" / name)
     (tmp_path / "tuning.py").write_text("")
-    code = "from raysim.files.installed import tuning_folder; print(tuning_folder())"
+    code = "from raysim._core.files.install_paths import tuning_folder; print(tuning_folder())"
     found = python("-c", code, cwd=tmp_path, path=(tmp_path / "of_raysim", tmp_path / "of_tuning"))
     assert Path(found.strip()) == tmp_path / "of_tuning" / "tuning"
 

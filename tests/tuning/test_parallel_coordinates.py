@@ -9,8 +9,8 @@ from matplotlib.collections import LineCollection
 
 import tuning
 from tests.tuning.parts import LR, defined, tiny
-from tuning.records import Run
 from tuning.results.figures import parallel_coordinates as figure
+from tuning.storage.run_records import Run
 from tuning.sweep import Sweep
 
 STEPS, RULE = "local.steps", "rule"

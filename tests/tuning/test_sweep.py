@@ -11,13 +11,13 @@ import pytest
 
 import raysim as rs
 import tuning
-from tests.commands import call
+from tests.support.commands import call
 from tests.tuning.parts import LR, TEXT, Brittle, defined, refused, shown, tiny, training
-from tuning.definition import SweepDefinition
-from tuning.records import Run, value_of_run
 from tuning.results import figures
 from tuning.results.table import summary_table, table_with_units
+from tuning.storage.run_records import Run, value_of_run
 from tuning.sweep import Sweep
+from tuning.sweeps.definition import SweepDefinition
 
 
 @pytest.fixture

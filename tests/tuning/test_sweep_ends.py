@@ -12,7 +12,7 @@ import pytest
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, Counting, refused, tiny, training
-from tuning.sweep_folder import Folder
+from tuning.storage.sweep_folder import Folder
 
 pytestmark = [pytest.mark.slow, pytest.mark.ray]
 
@@ -31,7 +31,7 @@ def test_time_is_shared_by_seeds_and_so_is_a_short_folder(ray_session, tmp_path)
 
 @pytest.mark.sample(2, of="early ends of sweeps")
 def test_a_metric_that_no_run_measures_leaves_nothing_to_go_on_with(ray_session, tmp_path, monkeypatch):
-    monkeypatch.setattr("tuning.running.try_metric", lambda definition: None)
+    monkeypatch.setattr("tuning.sweeps.running.try_metric", lambda definition: None)
     with refused(r"^sweep.metric .*'acuracy'.*loss"):
         tuning.sweep(tiny(), {LR: [0.1]}, metric="acuracy", how="tune", folder=tmp_path / "s")
     assert Folder(tmp_path / "s").empty

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.commands import call
+from tests.support.commands import call
 from tests.tuning.parts import interrupt
 from tuning.sweep import Sweep
 
@@ -38,7 +38,7 @@ def killed(folder, runs, *overrides, wait=120.0):
     """Start the command, kill it when two runs have ended; the lines that were written."""
     file = folder / "runs" / "sweeps" / "s" / "trials.jsonl"
     (folder / "s.yaml").write_text(sized(runs))
-    command = [sys.executable, "-m", "raysim.cli", "sweep", "s.yaml", *overrides]
+    command = [sys.executable, "-m", "raysim._tools.cli", "sweep", "s.yaml", *overrides]
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     process = subprocess.Popen(
         command, cwd=folder, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
@@ -99,7 +99,7 @@ def test_through_ray_tune(tmp_path, ray_session):
     folder, before = killed(tmp_path, 5, "sweep.how=tune", "sweep.concurrent=1", "sweep.chunk=1")
     found = resumed(folder, before, 5)
     assert len([p for p in (folder / "tune").iterdir() if p.is_dir()]) == 5  # taken up where it was
-    from tuning.tune import runner
+    from tuning.ray_tune import runner
 
     grid = tune.Tuner.restore(str(folder / "tune"), runner.trainable(found.definition)).get_results()
     assert len(grid) == 5

@@ -8,11 +8,11 @@ import pytest
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, defined, refused, shown, tiny
+from tests.tuning.ray_tune.test_trainable import trial_of
 from tests.tuning.stacks import RATES, every, held, rates
-from tests.tuning.tune.test_trainable import trial_of
-from tuning.population import run_all
-from tuning.records import rows_of
 from tuning.regimes import regimes
+from tuning.storage.run_records import rows_of
+from tuning.vectorised import run_all
 
 TARGET = (rs.Stop(target={"accuracy": 0.8}),)
 

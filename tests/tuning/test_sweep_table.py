@@ -5,8 +5,8 @@ import pytest
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, defined, interrupt, refused, shown, tiny
+from tuning.ray_tune import runner
 from tuning.sweep import Sweep
-from tuning.tune import runner
 
 
 def test_rounds_may_be_swept():

@@ -4,8 +4,8 @@ import pytest
 
 import raysim as rs
 from tests.tuning.parts import LR, tiny
-from tuning.records import Run
 from tuning.results import figures
+from tuning.storage.run_records import Run
 from tuning.sweep import sweep
 
 ODD = ["price $_$", "λ = 1", "_hidden", r"a\b$x^$", "50 % & more"]
@@ -40,7 +40,7 @@ def test_values_of_a_sweep_that_are_such_words(draw):
 
 @pytest.mark.parametrize("conditions", [False, True])
 def test_variants_and_conditions_of_such_names(tmp_path, conditions):
-    from raysim.study.summary import Grid
+    from raysim._jobs.study.curves_and_heat_maps import Grid
 
     names = ODD[:3]
     grid = Grid(tuple(names), tuple(names)) if conditions else None

@@ -2,9 +2,9 @@
 
 from . import paper_files as paper_files, results_page as results_page
 from .claims import Claim, Finding, Runs, best, final, reached, slope
+from .experiment_scale import Size
 from .figures import panels
 from .paper import Paper, Results, curves
-from .size import Size
 from .study_file import StudyFile
 
 __all__ = [

@@ -12,13 +12,13 @@ import numpy as np
 import pandas as pd
 
 from raysim import old_names
-from raysim.report.judging import cost_to_target, rows_of
-from raysim.report.paired import half_width
-from raysim.report.tables import counted_value, has_diverged
-from raysim.report.units import direction
-from raysim.study.summary import over_seeds
+from raysim._jobs.study.curves_and_heat_maps import over_seeds
+from raysim._report.paired_statistics import half_width
+from raysim._report.run_scoring import cost_to_target, rows_of
+from raysim._report.tables import counted_value, has_diverged
+from raysim._report.units import direction
 
-from .better_tuning import GAIN
+from .tuning_uncertainty import GAIN
 
 Runs = Mapping[str, pd.DataFrame]
 """Metrics by label of the experiment, for one seed."""

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 
 import pandas as pd
 
-from raysim.report import plots
-from raysim.report.tables import has_diverged
-from raysim.report.view import View
-from raysim.study import summary
+from raysim._jobs.study import curves_and_heat_maps
+from raysim._report import plots
+from raysim._report.plot_options import View
+from raysim._report.tables import has_diverged
 
 from .claims import Runs
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-    from raysim.report.notebook_figure import Figure
+    from raysim._report.notebook_figure import Figure
 
 Drawing = tuple[str, str, Sequence[str] | Mapping[str, str], View]
 """A panel: its vertical and horizontal column, the runs' labels or these by their names in the legend, and its view."""
@@ -34,7 +34,7 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
         seeds: runs of each seed.
         drawings: the panels.
     """
-    from raysim.report.notebook_figure import Figure
+    from raysim._report.notebook_figure import Figure
 
     columns = len(drawings) if len(drawings) < 4 else 2
     rows = math.ceil(len(drawings) / columns)
@@ -47,7 +47,7 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
             plots.variant_style(k) | {"label": _with_values(name, tables[0].attrs.get("chosen_text", ""))}
             for k, (name, tables) in enumerate(runs.items())
         ]
-        summary.draw_curves(panel, runs, (metric, against), looks, view)
+        curves_and_heat_maps.draw_curves(panel, runs, (metric, against), looks, view)
         panel.set_title(view.title or "", loc="left", fontsize="medium")
     _add_legends(figure.axes)
     return figure

@@ -9,21 +9,21 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeVar
 
 from raysim import old_names
-from raysim.core.plugin import ConfigError
-from raysim.report.notebook import image
-from raysim.report.written_table import WrittenTable
-from raysim.simulation import Simulation
-from raysim.study import summary
-from raysim.study.variants import require_few
+from raysim._core.plugin import ConfigError
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study import curves_and_heat_maps as summary
+from raysim._jobs.study.variants import require_few
+from raysim._report.formatted_table import WrittenTable
+from raysim._report.notebook import image
 
-from ..population.population import stackable_groups
-from ..run_cache import RunCache
+from ..storage.run_cache import RunCache
+from ..vectorised.run_together import stackable_groups
 from .claims import Claim, Finding, Runs
-from .size import USUAL as USUAL, Size as Size
+from .experiment_scale import USUAL as USUAL, Size as Size
 from .study_file import StudyFile
 
 if TYPE_CHECKING:
-    from raysim.report.notebook_figure import Figure
+    from raysim._report.notebook_figure import Figure
 
 Experiments = Mapping[str, Simulation]
 T = TypeVar("T")

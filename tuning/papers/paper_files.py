@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
-from raysim.core.plugin import ConfigError, shown
-from raysim.user_code.import_paths import import_by_path, looked_for_in
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.user_code.import_paths import import_by_path, looked_for_in
 
 from .paper import Paper
 

@@ -17,9 +17,9 @@ from pathlib import Path
 
 import torch
 
-from raysim.core.plugin import ConfigError
-from raysim.engine.machine.kernels import processor
-from raysim.files.staging import staged_file
+from raysim._clients.hardware.hardware_fingerprint import processor
+from raysim._core.files.atomic_writes import staged_file
+from raysim._core.plugin import ConfigError
 
 from .paper import Results
 from .paper_files import PUBLISHED

@@ -10,23 +10,23 @@ from typing import Any
 
 import pandas as pd
 
-from raysim import spec
-from raysim.core.plugin import ConfigError
-from raysim.report.job_display import print_line
-from raysim.report.output import console
-from raysim.report.tables import Runs
-from raysim.report.units import is_total
-from raysim.simulation import Simulation
-from raysim.spec.sweep_overrides import read_tree
-from raysim.study.study import Study
-from raysim.user_code.header import code_lines
-from raysim.user_code.import_paths import looked_for_in
+from raysim._core.plugin import ConfigError
+from raysim._core.user_code.code_header import code_lines
+from raysim._core.user_code.import_paths import looked_for_in
+from raysim._experiment import config
+from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study.study import Study
+from raysim._report.broken_pipe import console
+from raysim._report.job_display import print_line
+from raysim._report.tables import Runs
+from raysim._report.units import is_total
 
 from ..regimes.axis import at_value
 from ..regimes.probe import Regimes
-from ..run_cache import RunCache
-from .better_tuning import GAIN, gain_of
-from .size import Size
+from ..storage.run_cache import RunCache
+from .experiment_scale import Size
+from .tuning_uncertainty import GAIN, gain_of
 
 REAL_DATA = ("MNIST", "FashionMNIST", "CIFAR10", "CIFAR100")
 """Data sets that are read from the folder of ``--data``. Without that folder, ``Digits`` replaces them."""
@@ -72,7 +72,7 @@ class StudyFile:
         tree = self._tree(Size(self._scale(size)).pick(self.short, (), self.full))
         for holder, key in list(_real_data_in(tree)):
             holder[key] = _from_folder(holder[key], size)
-        return code_lines({}, [str(self.path.parent.absolute())]) + spec.write_yaml(tree)
+        return code_lines({}, [str(self.path.parent.absolute())]) + config.write_yaml(tree)
 
     def read(self, size: Size, seeds: int | None = None) -> Study | Regimes:
         """Return the study or the search at a size; ``seeds`` replaces the number of a study's compared runs."""

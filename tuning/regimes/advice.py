@@ -10,16 +10,16 @@ from typing import Any, Literal
 import numpy as np
 import pandas as pd
 
-from raysim.report.field_labels import field_labels
-from raysim.report.judging import budget_of, leaves_unspent, rows_of
-from raysim.report.units import PRIVACY, data_size, label as column_label, with_spread
-from raysim.report.written_table import WrittenTable
-from raysim.spec.fields import value_text
+from raysim._experiment.config.fields import value_text
+from raysim._report.field_labels import field_labels
+from raysim._report.formatted_table import WrittenTable
+from raysim._report.run_scoring import budget_of, leaves_unspent, rows_of
+from raysim._report.units import PRIVACY, data_size, label as column_label, with_spread
 
 from ..results.ranking import budget_in_words
-from . import fits, law_texts
+from . import critical_size_fits, scaling_law_texts
 from .axis import axis_words, value_words
-from .fits import Fit
+from .critical_size_fits import Fit
 from .regimes_config import RegimesConfig, server_optimizer
 from .result import Finding, RegimesResult
 from .value_search import fields_at_edge
@@ -253,11 +253,13 @@ def _describe_finding(regimes: RegimesResult, found: Finding) -> Iterator[Line]:
     yield "finding", _theory(found)
     yield "finding", _noise(found)
     if found.laws:
-        yield "finding", "\n".join(law_texts.describe_laws(block, found.laws))
+        yield "finding", "\n".join(scaling_law_texts.describe_laws(block, found.laws))
     if block.predict and found.laws and found.laws.hold:
-        advice = "\n".join(law_texts.describe_prediction(block, found.laws, value) for value in block.predict)
+        advice = "\n".join(
+            scaling_law_texts.describe_prediction(block, found.laws, value) for value in block.predict
+        )
     elif block.predict or found.laws:
-        yield "caution", law_texts.why_no_prediction(block, found)
+        yield "caution", scaling_law_texts.why_no_prediction(block, found)
     yield "advice", advice
 
 
@@ -275,7 +277,7 @@ def _no_result(regimes: RegimesResult, found: Finding) -> str:
 def _regimes(regimes: RegimesResult, found: Finding, fit: Fit, values: Sequence[float]) -> str:
     """Where each of the three regimes lies among the measured values, and what defines it."""
     block = regimes.block
-    linear, saturated = fits.borders(fit, values[0], values[-1])
+    linear, saturated = critical_size_fits.borders(fit, values[0], values[-1])
     size = lambda value: value_words(block.axis, round(value) if value >= 10 else float(f"{value:.2g}"))
     below, beyond = f"below {size(values[0])}", f"beyond {size(values[-1])}"
     until = lambda border: (
@@ -285,9 +287,9 @@ def _regimes(regimes: RegimesResult, found: Finding, fit: Fit, values: Sequence[
     return "\n".join(
         [
             f"Regimes, by the share of the {block.unit} that doubling the {axis_words(block.axis)} saves:",
-            f"  linear scaling, {fits.LINEAR:.0%} or more: {until(linear)}",
+            f"  linear scaling, {critical_size_fits.LINEAR:.0%} or more: {until(linear)}",
             f"  diminishing returns, in between: {'not yet' if math.isinf(linear) else until(saturated)}",
-            f"  saturation, under {fits.SATURATED:.0%}: {start}",
+            f"  saturation, under {critical_size_fits.SATURATED:.0%}: {start}",
         ]
     )
 
@@ -328,7 +330,7 @@ def _settings(regimes: RegimesResult, found: Finding, value: float) -> str:
     return (
         f"learning rate {_rate(found, value)}"
         if regimes.on_grid
-        else law_texts.point_words(found.settings(value))
+        else scaling_law_texts.point_words(found.settings(value))
     )
 
 

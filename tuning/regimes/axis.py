@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 
-from raysim.core.interfaces import Partition
-from raysim.core.plugin import ConfigError, shown
+from raysim._core.interfaces import Partition
+from raysim._core.plugin import ConfigError, shown
+from raysim._experiment.config.fields import field_at
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study.run_length import stretched
+from raysim._report.field_labels import field_label
 from raysim.data.partitions.shifted import Shifted
-from raysim.report.field_labels import field_label
-from raysim.simulation import Simulation
-from raysim.spec.fields import field_at
-from raysim.study.run_length import stretched
 
 PATHS = {"batch_size": "local.batch_size", "clients": "partition.clients", "local_steps": "local.steps"}
 """The axes that have short names."""

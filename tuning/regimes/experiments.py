@@ -7,18 +7,18 @@ import json
 from collections.abc import Collection
 from typing import Any
 
-from raysim.core.placement import Placement
+from raysim._core.placement import Placement
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.stopping import Stop
+from raysim._jobs.study import budgets
+from raysim._jobs.study.legacy.studies import as_written
+from raysim._jobs.study.pilot_runs import rounds_within_budget
+from raysim._jobs.study.run_length import ending_after, needs_length, with_length
 from raysim.optimizers.mass import MaSS
-from raysim.privacy.planned import plans_noise
-from raysim.simulation import Simulation
-from raysim.stopping import Stop
-from raysim.study import budgets
-from raysim.study.earlier_studies import as_written
-from raysim.study.pilot_runs import rounds_within_budget
-from raysim.study.run_length import ending_after, needs_length, with_length
+from raysim.privacy.noise_calibration import plans_noise
 
-from ..field_spaces import with_changes
-from ..search.declared import without_rates
+from ..search.default_ranges import without_rates
+from ..search.field_spaces import with_changes
 from .axis import at_value
 from .regimes_config import (
     RegimesConfig,

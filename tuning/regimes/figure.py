@@ -11,18 +11,18 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from matplotlib.ticker import FuncFormatter, LogLocator, NullLocator
 
-from raysim.report import plots
-from raysim.report.field_labels import field_labels
-from raysim.report.notebook_figure import Figure
-from raysim.report.plots import literal
-from raysim.report.units import axis_label, scale
-from raysim.spec.fields import value_text
+from raysim._experiment.config.fields import value_text
+from raysim._report import plots
+from raysim._report.field_labels import field_labels
+from raysim._report.notebook_figure import Figure
+from raysim._report.plots import literal
+from raysim._report.units import axis_label, scale
 
-from . import fits
+from . import critical_size_fits
 from .advice import cost_words, format_size, table
 from .axis import axis_words
-from .law_texts import percent
 from .result import Finding, RegimesResult
+from .scaling_law_texts import percent
 from .setting_laws import is_complement, near_best, nearness
 from .trials import Measure
 
@@ -98,8 +98,10 @@ def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     grid = np.geomspace(block.values[0], block.values[-1], 200)
     if found.theory is not None and found.theory.exact:
         shape = found.theory.critical(found.simulation.local.optimizer)
-        amplitude = math.exp(float(np.mean(np.log(mean / fits.scaling(np.array(values), shape)))))
-        curve = amplitude * fits.scaling(grid, shape)
+        amplitude = math.exp(
+            float(np.mean(np.log(mean / critical_size_fits.scaling(np.array(values), shape))))
+        )
+        curve = amplitude * critical_size_fits.scaling(grid, shape)
         panel.plot(grid, curve, "--", color=_THEORY, linewidth=1.9, label="theory (shape)", zorder=3)
     if found.fit is not None and found.fit.follows:
         look = {"color": _MEASURED, "linewidth": 1.6, "alpha": 0.75, "zorder": 3}
@@ -141,11 +143,11 @@ def _noise_scale(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
         )
 
 
-def _shade(panel: Axes, fit: fits.Fit, values: tuple[float, ...], in_tokens: bool) -> None:
+def _shade(panel: Axes, fit: critical_size_fits.Fit, values: tuple[float, ...], in_tokens: bool) -> None:
     """Regimes as bands, and critical sizes with their intervals."""
     low, high = _limits(values)
     once = len(fit.critical) == 1 or not fit.apart
-    edges = [low, *(min(max(size, low), high) for size in fits.borders(fit, low, high)), high]
+    edges = [low, *(min(max(size, low), high) for size in critical_size_fits.borders(fit, low, high)), high]
     for i, (a, b) in enumerate(itertools.pairwise(edges)):
         panel.axvspan(a, b, color=_SHADES[i], linewidth=0, zorder=0)
         if math.log(b / a) > 0.13 * math.log(high / low):

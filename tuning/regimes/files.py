@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from importlib.metadata import version
 from pathlib import Path
 
-from raysim import spec
-from raysim.core.plugin import ConfigError
-from raysim.report.written_table import csv
-from raysim.stored import owner, storage
-from raysim.stored.storage import write
+from raysim._core.plugin import ConfigError
+from raysim._experiment import config
+from raysim._experiment.storage import file_io, folder_lock
+from raysim._experiment.storage.file_io import write
+from raysim._report.formatted_table import csv
 
 from . import advice
 from .result import RegimesResult
@@ -28,9 +28,9 @@ def require_room(folder: Path | str) -> None:
     Raises:
         ConfigError: the message lists the files.
     """
-    names = [name for name in storage.entries(folder) if name in owner.PROBE]
-    if names and not owner.holds_probe(folder):
-        raise ConfigError(f"{owner.not_empty(folder, names)} Choose another with --folder.")
+    names = [name for name in file_io.entries(folder) if name in folder_lock.PROBE]
+    if names and not folder_lock.holds_probe(folder):
+        raise ConfigError(f"{folder_lock.not_empty(folder, names)} Choose another with --folder.")
 
 
 def write_results(folder: Path, regimes: RegimesResult, predicted: Mapping[str, str]) -> None:
@@ -51,9 +51,9 @@ def write_results(folder: Path, regimes: RegimesResult, predicted: Mapping[str, 
     facts = {
         "raysim": version("raysim"),
         "name": regimes.name,
-        "regimes": spec.to_plain(regimes.block, named=False),
+        "regimes": config.to_plain(regimes.block, named=False),
         "experiments": {
-            label: spec.picture(finding.simulation) for label, finding in regimes.findings.items()
+            label: config.picture(finding.simulation) for label, finding in regimes.findings.items()
         },
         "title": table.title,
         "table": [table.columns, *table.rows],
@@ -78,6 +78,6 @@ def _write_predicted(folder: Path, predicted: Mapping[str, str]) -> None:
             file.unlink()
     for name, text in predicted.items():
         if (folder / name).exists():
-            raise ConfigError(f"{owner.not_empty(folder, [name])} Move it, and repeat the command.")
+            raise ConfigError(f"{folder_lock.not_empty(folder, [name])} Move it, and repeat the command.")
         folder.mkdir(exist_ok=True)
         write(folder / name, text)

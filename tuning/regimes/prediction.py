@@ -10,11 +10,11 @@ from typing import NamedTuple
 import numpy as np
 from scipy.special import stdtrit
 
-from raysim.runtime.jobs.runner import current_runner
+from raysim._jobs.runner import current_runner
 
-from ..spaces import Space
-from .laws import FEWEST, fit_law, widen
+from ..search.spaces import Space
 from .regimes_config import RegimesConfig
+from .scaling_laws import FEWEST, fit_law, widen
 from .setting_laws import Setting, Tried, fit_settings, law_along, seed_noise
 from .trials import Point, Trial, regret
 from .value_search import TrialRunner

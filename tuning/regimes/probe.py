@@ -9,10 +9,10 @@ An experiment's YAML with one more block:
       target: 0.3                          # of the loss; or budget: {rounds: 100}
       predict: [400]
 
-At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``grid_search.py``), on
+At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``regimes_grid_search.py``), on
 validation examples, and the winners are tested (``variant_search.py``). Regimes are
-fitted to the costs (``fits.py``), and shown beside theory and the gradient noise scale. Laws are fitted to the
-settings (``setting_laws.py``), and tested (``prediction.py``).
+fitted to the costs (``critical_size_fits.py``), and shown beside theory and the gradient noise scale. Laws are fitted
+to the settings (``setting_laws.py``), and tested (``prediction.py``).
 
 For a language model, batch sizes are fitted and shown in tokens: those in one step of all clients of a round.
 
@@ -34,47 +34,49 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pandas as pd
 
-from raysim import old_names, spec
-from raysim.core.common.tokens import tokens_per_example
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import ResultWarning
-from raysim.engine.machine.torch_defaults import torch_defaults
-from raysim.files.file_paths import absolute, anchor_paths
-from raysim.files.folder_names import require_folder_name
-from raysim.report.headline import caution
-from raysim.report.job_events import Planned
-from raysim.report.job_report import JobReport
-from raysim.report.written_table import WrittenTable
-from raysim.runtime.jobs.hardware import ManyRuns
-from raysim.runtime.jobs.reporting import report, report_job, report_start
-from raysim.runtime.jobs.runner import Runner
-from raysim.runtime.jobs.searches import Search, run_searches
-from raysim.runtime.listeners.events import like_ctrl_c
-from raysim.runtime.snapshot.snapshot import as_job
-from raysim.simulation import Simulation
-from raysim.spec.dotted_paths import merge_changes
-from raysim.spec.fields import field_at
-from raysim.spec.sweep_overrides import read_tree
-from raysim.stored import origin, owner, storage
-from raysim.stored.mirror import working_folder
-from raysim.stored.report_files import renew_report
-from raysim.study import budgets
-from raysim.study.earlier_studies import CUT, warn_of_faults
-from raysim.study.measured_columns import require_measured, runs_locally
-from raysim.study.run_folders import slugs
-from raysim.study.run_length import has_decay, planned_privacy
-from raysim.study.variants import naming_variant, require_few, variant
+from raysim import old_names
+from raysim._actors.snapshot.snapshot import as_job
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._coordinator.listeners.events import like_ctrl_c
+from raysim._core.common.token_counts import tokens_per_example
+from raysim._core.files.file_paths import absolute, anchor_paths
+from raysim._core.files.folder_names import require_folder_name
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import ResultWarning
+from raysim._experiment import config
+from raysim._experiment.config.dotted_paths import merge_changes
+from raysim._experiment.config.fields import field_at
+from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import file_io, folder_lock, provenance
+from raysim._experiment.storage.report_files import renew_report
+from raysim._experiment.storage.url_mirror import working_folder
+from raysim._jobs.event_reporting import report, report_job, report_start
+from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.runner import Runner
+from raysim._jobs.searches import Search, run_searches
+from raysim._jobs.study import budgets
+from raysim._jobs.study.legacy.studies import CUT, warn_of_faults
+from raysim._jobs.study.measured_columns import require_measured, runs_locally
+from raysim._jobs.study.run_folders import slugs
+from raysim._jobs.study.run_length import has_decay, planned_privacy
+from raysim._jobs.study.variants import naming_variant, require_few, variant
+from raysim._report.formatted_table import WrittenTable
+from raysim._report.headline_metric import caution
+from raysim._report.job_events import Planned
+from raysim._report.job_report import JobReport
 
-from ..earlier.probes import EarlierTrials
-from ..earlier.runs import warn_of_earlier_costs
-from ..records import in_common
-from ..run_cache import RunCache
-from ..search.declared import with_starting_values
-from ..spaces import Range, Space
-from . import advice, files, fits, law_texts, noise
+from ..legacy.probes import EarlierTrials
+from ..legacy.runs import warn_of_earlier_costs
+from ..search.default_ranges import with_starting_values
+from ..search.spaces import Range, Space
+from ..storage.run_cache import RunCache
+from ..storage.run_records import in_common
+from . import advice, critical_size_fits, files, noise_scale, scaling_law_texts
 from .axis import LIKE_A_BATCH, at_value
 from .experiments import Experiments
 from .prediction import Laws
+from .progress import VariantWatch
 from .regimes_config import (
     RegimesConfig,
     read,
@@ -91,10 +93,9 @@ from .theory import Theory, theory
 from .trials import Measure
 from .value_search import COLD, spaces_of
 from .variant_search import VariantSearch, hold_out, reads_test_set
-from .watch import VariantWatch
 
 if TYPE_CHECKING:
-    from raysim.report.notebook_figure import Figure
+    from raysim._report.notebook_figure import Figure
 
 
 ROOM = 1.5  # a predicted experiment has so many times the rounds that it should need at most, on average
@@ -188,7 +189,7 @@ class Regimes:
         ):
             # A cohort may need that many.
             tree["partition"] = tree["partition"] | {"clients": built.values[-1]}
-        spec.name_it(tree, name, "regimes")
+        config.name_it(tree, name, "regimes")
         name = str(tree["name"])
         changed = {label: merge_changes(tree, changes) for label, changes in built.variants.items()} or {
             name: tree
@@ -237,11 +238,11 @@ class Regimes:
             if folder is None:
                 self._run(RunCache(None))
                 return self
-            place = storage.as_place(folder)
+            place = file_io.as_place(folder)
             files.require_room(place)
             with (
                 renew_report(place, self.report),
-                working_folder(place, ("tried", files.PREDICTED, *owner.PROBE)) as working,
+                working_folder(place, ("tried", files.PREDICTED, *folder_lock.PROBE)) as working,
             ):
                 self._run(RunCache(working.path, fresh, shown=place, upload=working.store))
                 warn_of_earlier_costs(working.path, self.table(), place)
@@ -411,11 +412,13 @@ class Regimes:
                 assert found.laws is not None
                 name = f"{folders[label]}-{value}.yaml" if len(folders) > 1 else f"{value}.yaml"
                 said = (
-                    law_texts.describe_prediction(self.block, found.laws, value),
-                    law_texts.describe_laws(self.block, found.laws)[-1],
+                    scaling_law_texts.describe_prediction(self.block, found.laws, value),
+                    scaling_law_texts.describe_laws(self.block, found.laws)[-1],
                 )
                 comments = "\n# ".join(" ".join(line.split()) for line in said)
-                texts[name] = f"{files.HEAD}{comments}\n{origin.experiment_text(self.predict(value, label))}"
+                texts[name] = (
+                    f"{files.HEAD}{comments}\n{provenance.experiment_text(self.predict(value, label))}"
+                )
         return texts
 
     def _label_of(self, variant: str | None) -> str:
@@ -433,7 +436,7 @@ class Regimes:
             with torch_defaults():
                 VariantSearch(found, self._experiments, RunCache(None).run_all).fit_laws()
         if found.laws is None or not found.laws.hold:
-            raise ConfigError(law_texts.why_no_prediction(self.block, found))
+            raise ConfigError(scaling_law_texts.why_no_prediction(self.block, found))
         return label, found.laws
 
     @property
@@ -473,7 +476,7 @@ class Regimes:
         if len(found.usable_values) >= sizes + 2:
             unit = self.result.in_tokens(found) or (1 if values[0] >= 1 else math.ceil(FINE / values[0]))
             costs = [self.result.cost(found, v) for v in found.usable_values]
-            found.fit = fits.fit(found.usable_values, costs, sizes, block.level, unit)
+            found.fit = critical_size_fits.fit(found.usable_values, costs, sizes, block.level, unit)
         if block.noise and values and block.axis in LIKE_A_BATCH:
             best, seed = found.tried[values[0]][0], found.simulation.seed
             rounds = math.ceil(best.rounds[0])
@@ -482,7 +485,7 @@ class Regimes:
             )
             try:
                 largest = min(int(block.values[-1]), NOISE_BATCH) if block.axis == "batch_size" else None
-                found.noise = runner.call(functools.partial(noise.along, run, batch_size=largest))
+                found.noise = runner.call(functools.partial(noise_scale.along, run, batch_size=largest))
             except ConfigError as error:
                 found.no_noise = str(error)
 

@@ -10,27 +10,27 @@ from typing import Annotated, Any, Literal
 import numpy as np
 from pydantic import Field
 
-from raysim import spec
-from raysim.core.local import Local
-from raysim.core.optimizer import Optimizer
-from raysim.core.plugin import ConfigError, Count, Plugin, Positive, shown
-from raysim.core.warning_categories import TrainingWarning, UnusedFieldWarning
-from raysim.engine.formulas import as_sgd, keeps_state
+from raysim._clients.optimizer_formulas import as_sgd, keeps_state
+from raysim._core.local_training import Local
+from raysim._core.optimizer import Optimizer
+from raysim._core.plugin import ConfigError, Count, Plugin, Positive, shown
+from raysim._core.warning_categories import TrainingWarning, UnusedFieldWarning
+from raysim._experiment import config
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study.comparable_metrics import with_evaluations
+from raysim._report.run_scoring import is_of_clients
+from raysim._report.units import Mode, better, data_size, is_total, label, with_unit
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
-from raysim.report.judging import is_of_clients
-from raysim.report.units import Mode, better, data_size, is_total, label, with_unit
 from raysim.rules import Averaging
-from raysim.simulation import Simulation
-from raysim.study.comparable import with_evaluations
 
-from ..field_spaces import require_effect
-from ..search.declared import is_rate_replaced
-from ..spaces import Listed
-from ..sweep_block import SAMPLES, read_over
-from ..tune.given_objects import with_own_terms
+from ..ray_tune.user_objects import with_own_terms
+from ..search.default_ranges import is_rate_replaced
+from ..search.field_spaces import require_effect
+from ..search.spaces import Listed
+from ..sweeps.sweep_config import SAMPLES, read_over
 from .axis import PATHS, at_value, require_number, short_name, with_clients as with_clients
-from .stepsize import HOW, Grid
+from .learning_rate_search import HOW, Grid
 
 PER_FURTHER_FIELD = 14  # fewer trials than in a study, since the search starts from the value before
 COSTS = {
@@ -223,7 +223,7 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
     tree |= with_own_terms({"over": read_over(tree.get("over") or {})})
     if isinstance(tree.get("predict"), (int, float)):
         tree["predict"] = [tree["predict"]]
-    built = spec.build(RegimesConfig, tree, "regimes", named=False)
+    built = config.build(RegimesConfig, tree, "regimes", named=False)
     assert isinstance(built, RegimesConfig)
     return built
 

@@ -12,12 +12,12 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-from raysim.report.charts import Axis, Chart, ChartGroup, Series, Style, plain_numbers
-from raysim.report.field_labels import field_labels
-from raysim.report.job_report import JobReport
-from raysim.report.units import count_text
-from raysim.report.written_table import WrittenTable
-from raysim.stored import storage
+from raysim._experiment.storage import file_io
+from raysim._report.charts import Axis, Chart, ChartGroup, Series, Style, plain_numbers
+from raysim._report.field_labels import field_labels
+from raysim._report.formatted_table import WrittenTable
+from raysim._report.job_report import JobReport
+from raysim._report.units import count_text
 
 from . import advice
 from .axis import axis_words
@@ -115,8 +115,8 @@ def _chart_settings(regimes: RegimesResult, found: Finding) -> Iterator[Chart]:
 def report_stored_files(place: Path | str) -> JobReport:
     """Return what a folder without a current report shows. Fitting its runs again would need the experiment."""
     with contextlib.suppress(ValueError, LookupError, TypeError):
-        facts = json.loads(storage.text(place, "regimes.json") or "")
-        numbers = pd.read_csv(io.StringIO(storage.text(place, "regimes.csv") or ""))
+        facts = json.loads(file_io.text(place, "regimes.json") or "")
+        numbers = pd.read_csv(io.StringIO(file_io.text(place, "regimes.csv") or ""))
         columns, *rows = (tuple(map(str, row)) for row in facts["table"])
         paragraphs = [text.splitlines() for text in str(facts["text"]).split("\n\n")]
         verdicts = [lines[-1] if len(paragraphs) == 1 else f"{lines[0]} {lines[-1]}" for lines in paragraphs]
@@ -132,7 +132,7 @@ def report_stored_files(place: Path | str) -> JobReport:
             notes=tuple("\n".join(lines[:-1]) for lines in paragraphs),
             figures=(_chart_table(str(facts["name"]), numbers),),
         )
-    count = sum(name.endswith(".parquet") for name in storage.folder(place).names("tried"))
+    count = sum(name.endswith(".parquet") for name in file_io.folder(place).names("tried"))
     verdict = (
         f"The search has stored {count_text(count, 'run')}, but no result. Regimes are fitted when it ends."
     )

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 import numpy as np
 import pandas as pd
 
+from raysim._experiment.simulation import Simulation
 from raysim.optimizers import MaSS
-from raysim.simulation import Simulation
 
-from ..spaces import Space
-from .fits import Fit
+from ..search.spaces import Space
+from .critical_size_fits import Fit
 from .prediction import Laws
 from .regimes_config import RegimesConfig
 from .theory import Theory

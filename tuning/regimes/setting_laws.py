@@ -13,13 +13,13 @@ from typing import Any
 
 import numpy as np
 
-from raysim.report.paired import interaction_spread
+from raysim._report.paired_statistics import interaction_spread
 
 from ..search.coordinates import is_learning_rate
-from ..spaces import Listed, Range, Space
+from ..search.spaces import Listed, Range, Space
 from .axis import LIKE_A_BATCH
-from .laws import Law, best_law, fit_law, widen
 from .regimes_config import RegimesConfig
+from .scaling_laws import Law, best_law, fit_law, widen
 from .trials import Trial, regret
 
 Tried = Mapping[float, Sequence[Trial]]

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from raysim.runtime.idle_workers import MIN_STAGES, Width
-from raysim.runtime.jobs.hardware import ManyRuns
-from raysim.simulation import Simulation
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.idle_workers import MIN_STAGES, Width
 
-from ..population.limits import stackable_groups
 from ..search.adaptive import STAGE
+from ..vectorised.eligibility import stackable_groups
 from .regimes_config import RegimesConfig
 
 VALUES_AT_ONCE = 2

@@ -7,14 +7,14 @@ from dataclasses import dataclass
 import numpy as np
 from torch import nn
 
-from raysim.core.interfaces import Dataset, Optimizer
-from raysim.core.losses import SquaredError
+from raysim._core.interfaces import Dataset, Optimizer
+from raysim._core.losses import SquaredError
+from raysim._experiment.simulation import Simulation
 from raysim.optimizers.constants import Constants, estimate_constants, tangent_features
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
 from raysim.rules import Averaging
 from raysim.selection import Uniform
-from raysim.simulation import Simulation
 
 from .axis import LIKE_A_BATCH
 

@@ -10,13 +10,13 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from raysim.core.plugin import ConfigError
-from raysim.report import judging, units
-from raysim.report.tables import has_diverged
-from raysim.simulation import Simulation
+from raysim._core.plugin import ConfigError
+from raysim._experiment.simulation import Simulation
+from raysim._report import run_scoring, units
+from raysim._report.tables import has_diverged
 
+from .learning_rate_search import HOW, Goal
 from .regimes_config import RegimesConfig
-from .stepsize import HOW, Goal
 
 Point = dict[str, Any]
 
@@ -98,11 +98,11 @@ class Measure:
         goal = self.goal
         if goal is None or math.isfinite(trial.score) or trial.has_diverged:
             return 1.0
-        runs = [judging.rows_of(table, [goal.metric]) for table in trial.tables]
-        if any(judging.has_exploded(rows, rows[-1:], goal.metric) for rows in runs):
+        runs = [run_scoring.rows_of(table, [goal.metric]) for table in trial.tables]
+        if any(run_scoring.has_exploded(rows, rows[-1:], goal.metric) for rows in runs):
             return 1.0
         return float(
-            np.mean([judging.share_of_way(rows, {goal.metric: goal.target}, goal.mode) for rows in runs])
+            np.mean([run_scoring.share_of_way(rows, {goal.metric: goal.target}, goal.mode) for rows in runs])
         )
 
     def as_shown(self, score: float) -> float:
@@ -119,7 +119,7 @@ class Measure:
         metric = self._block.metric
         if not has_diverged(table):
             _require_column(table, metric)
-        return judging.value_of_run(judging.rows_of(table, [metric]), metric, "min", "last")
+        return run_scoring.value_of_run(run_scoring.rows_of(table, [metric]), metric, "min", "last")
 
     def _cost(self, rounds: float, table: pd.DataFrame, experiment: Simulation) -> float:
         column = self._block.cost_column

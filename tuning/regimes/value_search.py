@@ -12,22 +12,22 @@ from typing import NamedTuple
 
 import pandas as pd
 
-from raysim.core.plugin import ConfigError
-from raysim.privacy.planned import plans_noise
-from raysim.report import judging
-from raysim.runtime.jobs.runner import current_runner
-from raysim.simulation import Simulation
-from raysim.spec.fields import field_at, label
+from raysim._core.plugin import ConfigError
+from raysim._experiment.config.fields import field_at, label
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.runner import current_runner
+from raysim._report import run_scoring
+from raysim.privacy.noise_calibration import plans_noise
 
-from ..earlier.probes import EarlierTrials
-from ..earlier.searches import is_declared_later
-from ..field_spaces import read_spaces
+from ..legacy.probes import EarlierTrials
+from ..legacy.searches import is_declared_later
 from ..search.adaptive import AdaptiveSearch
 from ..search.axes import Axis, log_position
 from ..search.coordinates import is_learning_rate
-from ..search.declared import fields_to_tune, neutral_values
+from ..search.default_ranges import fields_to_tune, neutral_values
+from ..search.field_spaces import read_spaces
 from ..search.scores import with_misses
-from ..spaces import Listed, Space
+from ..search.spaces import Listed, Space
 from .regimes_config import RegimesConfig
 from .stages import stage_size, waves_of
 from .trials import Measure, Point, Trial
@@ -216,8 +216,8 @@ class ValueSearch:
         best = ranked[0]
         scores = with_misses([trial.score for trial in ranked], list(map(measure.share_of_way, ranked)))
         losses = [name for name in best.tables[0] if str(name).endswith("loss")]
-        is_stuck = math.isinf(best.score) and judging.is_stuck(
-            judging.rows_of(best.tables[0], losses), self.block.metric
+        is_stuck = math.isinf(best.score) and run_scoring.is_stuck(
+            run_scoring.rows_of(best.tables[0], losses), self.block.metric
         )
         return self._sampler.next_stage([trial.point for trial in ranked], scores, is_stuck=is_stuck)
 
@@ -365,7 +365,7 @@ class AxisSearch:
 def fields_at_edge(ranked: list[Trial]) -> dict[str, str]:
     """Return "high" or "low" for each field whose best value is the largest or smallest of several that were tried."""
     sides = {
-        path: judging.edge_of([best], [trial.point[path] for trial in ranked], ends_at_zero=True)
+        path: run_scoring.edge_of([best], [trial.point[path] for trial in ranked], ends_at_zero=True)
         for path, best in ranked[0].point.items()
     }
     return {path: side for path, side in sides.items() if side}

@@ -12,29 +12,29 @@ from collections.abc import Callable, Sequence
 import numpy as np
 import pandas as pd
 
-from raysim.core.plugin import ConfigError
-from raysim.report.units import better
-from raysim.runtime.jobs.calls import error_text
-from raysim.runtime.jobs.runner import current_runner
-from raysim.simulation import Simulation
-from raysim.study import validation
-from raysim.study.remarks import on_stop_rules
-from raysim.study.run_length import describe_misfits
+from raysim._coordinator.call_context import error_text
+from raysim._core.plugin import ConfigError
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.runner import current_runner
+from raysim._jobs.study import validation
+from raysim._jobs.study.caveats import on_stop_rules
+from raysim._jobs.study.run_length import describe_misfits
+from raysim._report.units import better
 
-from ..earlier.probes import EarlierTrials
-from ..population.stack_runs import Outcome
+from ..legacy.probes import EarlierTrials
+from ..legacy.regimes_grid_search import GridSearch
 from ..search.coordinates import is_learning_rate
+from ..vectorised.stack_runs import Outcome
 from .axis import at_value
 from .experiments import Experiments
-from .grid_search import GridSearch
-from .laws import FEWEST
+from .learning_rate_search import HOW
 from .prediction import Laws
+from .progress import VariantWatch
 from .regimes_config import RegimesConfig
 from .result import Finding, RegimesResult
-from .stepsize import HOW
+from .scaling_laws import FEWEST
 from .trials import Measure, Trial
 from .value_search import AxisSearch, TrialRunner, fields_at_edge
-from .watch import VariantWatch
 
 RunAll = Callable[[Sequence[Simulation]], Sequence[Outcome]]
 RESERVES = 3  # settings that are tried on the new seeds at most, while they diverge there

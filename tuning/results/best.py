@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import math
 
-from raysim.core.plugin import ConfigError
-from raysim.privacy.planned import plans_noise
-from raysim.report import judging
-from raysim.report.targets import in_words
-from raysim.report.units import count_text, direction, label as column_label, with_unit
-from raysim.simulation import Simulation
-from raysim.stopping import Stop
-from raysim.study.run_length import describe_misfits
+from raysim._core.plugin import ConfigError
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.stopping import Stop
+from raysim._jobs.study.run_length import describe_misfits
+from raysim._report import run_scoring
+from raysim._report.targets import in_words
+from raysim._report.units import count_text, direction, label as column_label, with_unit
+from raysim.privacy.noise_calibration import plans_noise
 
-from ..definition import SweepDefinition
-from ..records import Run, group_by_trial, nearest
-from ..run_lengths import experiment_of_run
-from ..spaces import label
-from ..sweep_outline import SweepOutline
+from ..search.spaces import label
+from ..storage.run_records import Run, group_by_trial, nearest
+from ..storage.sweep_outline import SweepOutline
+from ..sweeps.definition import SweepDefinition
+from ..sweeps.run_lengths import experiment_of_run
 from . import ranking, table as tables
 
 
@@ -54,9 +54,9 @@ class Best:
         row = self.early_end()
         return experiment if row is None else end_at(experiment, row)
 
-    def early_end(self) -> judging.Row | None:
+    def early_end(self) -> run_scoring.Row | None:
         """Return the row at which ``experiment`` must end; None if it goes on to its own end."""
-        if judging.target_of(self._definition.block.at) or not self._rows[-1]["round"]:
+        if run_scoring.target_of(self._definition.block.at) or not self._rows[-1]["round"]:
             return None
         is_last = self._rows[-1] is self._run.rows[-1] and self._run.status == "finished"
         return None if is_last else self._rows[-1]
@@ -110,7 +110,9 @@ class Best:
         first = self._rows[0]["round"]
         last = self._rows[-1]["round"]
         rounds = f"in round {last}" if first == last else f"as the mean of rounds {first} to {last}"
-        said = f"This file has seed {run.seed}, and gives {judging.mean_of(self._rows, metric):.6g} {rounds}"
+        said = (
+            f"This file has seed {run.seed}, and gives {run_scoring.mean_of(self._rows, metric):.6g} {rounds}"
+        )
         if run.device == "cuda":
             return [f"{said}, but for the rounding of a GPU, which training can amplify."]
         if run.history:  # only a trial of Ray Tune that trains alone has one
@@ -118,7 +120,7 @@ class Best:
         return [f"{said}, but for the rounding of vectorised runs, which training can amplify."]
 
 
-def end_at(experiment: Simulation, row: judging.Row) -> Simulation:
+def end_at(experiment: Simulation, row: run_scoring.Row) -> Simulation:
     """Return an experiment that trains as this one does, and ends with a row of its metrics."""
     if plans_noise(experiment):  # fewer rounds would get less noise
         return experiment.replaced(stop=(*experiment.stop, Stop(client_updates=row["client_updates"])))
@@ -129,7 +131,7 @@ def why_no_best(runs: list[Run], outline: SweepOutline, where: str = "sweep.at")
     """Explain why no configuration is the best, and what to try; ``where`` is the field with the target or budget."""
     block = outline.block
     ended = [run for run in runs if run.status_at(block.at) in ("finished", "stopped")]
-    if ended and (target := judging.target_of(block.at)):
+    if ended and (target := run_scoring.target_of(block.at)):
         if any(math.isfinite(run.value(block.metric, outline.mode, block.at)) for run in ended):
             return f"Some seeds reached {in_words(target)}, but other seeds of those settings diverged or failed."
         [metric] = target
@@ -139,7 +141,7 @@ def why_no_best(runs: list[Run], outline: SweepOutline, where: str = "sweep.at")
         return (
             f"No run reached {in_words(target)}{came}. Raise rounds, or choose an easier target in {where}."
         )
-    if ended and (budget := judging.budget_of(block.at)):
+    if ended and (budget := run_scoring.budget_of(block.at)):
         return (
             f"No configuration was measured within {ranking.budget_in_words(budget)} with all its seeds. Raise the "
             f"budget in {where}, or evaluate more often."

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from raysim.report.units import label
-from raysim.study.comparable import OF_THE_LOSS, fields_defining, is_of_loss
+from raysim._jobs.study.comparable_metrics import OF_THE_LOSS, fields_defining, is_of_loss
+from raysim._report.units import label
 
-from ..spaces import Listed, Space
+from ..search.spaces import Listed, Space
 
 
 def _varied_below(spaces: Mapping[str, Space], parts: Collection[str]) -> list[str]:

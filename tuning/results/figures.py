@@ -12,23 +12,23 @@ import pandas as pd
 from matplotlib.collections import LineCollection
 from matplotlib.patheffects import withStroke
 
-from raysim.report import plots
-from raysim.report.field_labels import field_labels
-from raysim.report.figures.good_range import ON_AN_AXIS, GoodRange, ink_on
-from raysim.report.figures.legends import add_legend
-from raysim.report.notebook_figure import Figure
-from raysim.report.plots import literal
-from raysim.report.units import axis_label, is_loss, scale, with_unit
-from raysim.spec.fields import value_text
+from raysim._experiment.config.fields import value_text
+from raysim._report import plots
+from raysim._report.field_labels import field_labels
+from raysim._report.figures.axis_range import ON_AN_AXIS, GoodRange, ink_on
+from raysim._report.figures.legends import add_legend
+from raysim._report.notebook_figure import Figure
+from raysim._report.plots import literal
+from raysim._report.units import axis_label, is_loss, scale, with_unit
 
-from ..spaces import Listed
+from ..search.spaces import Listed
 from . import table as tables
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-    from ..records import Run
-    from ..sweep_outline import SweepOutline
+    from ..storage.run_records import Run
+    from ..storage.sweep_outline import SweepOutline
 
 
 class Drawing:

@@ -11,16 +11,16 @@ import optuna
 from optuna.distributions import BaseDistribution, CategoricalDistribution, FloatDistribution, IntDistribution
 from optuna.trial import TrialState
 
-from raysim.core.plugin import ConfigError
-from raysim.report.units import better
-from raysim.spec.fields import value_text
+from raysim._core.plugin import ConfigError
+from raysim._experiment.config.fields import value_text
+from raysim._report.units import better
 
-from ..records import Run, group_by_trial
-from ..spaces import Listed, Space
+from ..search.spaces import Listed, Space
+from ..storage.run_records import Run, group_by_trial
 from .table import summary_table
 
 if TYPE_CHECKING:
-    from ..sweep_outline import SweepOutline
+    from ..storage.sweep_outline import SweepOutline
 
 _HOW = "a mapping, such as metrics={'score': 'max'}"
 

@@ -9,16 +9,16 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from raysim._coordinator.listeners.logger_listener import configuration, open_loggers
+from raysim._jobs.event_reporting import notify, report, report_warning
+from raysim._report import units
+from raysim._report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded
+from raysim._report.run_scoring import target_of
 from raysim.loggers.logger import RunInfo
-from raysim.report import units
-from raysim.report.job_events import Advanced, PhaseChanged, Planned, Ranked, RunsEnded
-from raysim.report.judging import target_of
-from raysim.runtime.jobs.reporting import notify, report, report_warning
-from raysim.runtime.listeners.logged_runs import configuration, open_loggers
 
-from .. import spaces
-from ..records import Run
-from ..sweep_text import recorded_text
+from ..search import spaces
+from ..storage.run_records import Run
+from ..storage.sweep_yaml import recorded_text
 from . import table as tables
 
 if TYPE_CHECKING:

@@ -1,12 +1,12 @@
-"""Checks ``sweep.at``, and says in words what a sweep ranks by. ``raysim.report.judging`` computes the values."""
+"""Checks ``sweep.at``, and says in words what a sweep ranks by. ``raysim._report.run_scoring`` computes the values."""
 
 from __future__ import annotations
 
 import math
 
-from raysim.core.plugin import ConfigError, shown
-from raysim.report import targets, units
-from raysim.report.judging import At, budget_of, is_of_clients as is_of_clients, target_of, window_of
+from raysim._core.plugin import ConfigError, shown
+from raysim._report import targets, units
+from raysim._report.run_scoring import At, budget_of, is_of_clients as is_of_clients, target_of, window_of
 
 
 def require_at(at: dict[str, float], where: str) -> None:

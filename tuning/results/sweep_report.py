@@ -8,16 +8,16 @@ from typing import Any
 
 import pandas as pd
 
-from raysim.report.charts import Axis, Chart, ChartGroup, Series, Style, plain_numbers
-from raysim.report.field_labels import field_labels
-from raysim.report.units import count_text
-from raysim.report.written_table import WrittenTable, cross_table
-from raysim.spec.fields import value_text
-from raysim.study.protocol import join_words
+from raysim._experiment.config.fields import value_text
+from raysim._jobs.study.protocol_text import join_words
+from raysim._report.charts import Axis, Chart, ChartGroup, Series, Style, plain_numbers
+from raysim._report.field_labels import field_labels
+from raysim._report.formatted_table import WrittenTable, cross_table
+from raysim._report.units import count_text
 
-from ..records import Run, group_by_trial, paths_of
-from ..spaces import Listed, label
-from ..sweep_outline import SweepOutline
+from ..search.spaces import Listed, label
+from ..storage.run_records import Run, group_by_trial, paths_of
+from ..storage.sweep_outline import SweepOutline
 from . import ranking, table as tables
 from .best import why_no_best
 from .figures import MAX_LINES, Drawing

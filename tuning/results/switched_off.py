@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from raysim.spec.fields import value_text
+from raysim._experiment.config.fields import value_text
 
-from ..records import Run
 from ..search.coordinates import is_learning_rate
+from ..storage.run_records import Run
 
 OF_METHOD = ("rule.", "local.", "uplink.", "downlink.")
 NEGLIGIBLE = 1e-4

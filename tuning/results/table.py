@@ -9,21 +9,21 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pandas as pd
 
-from raysim.report.judging import edge_of, mean_of, picks_round, target_of
-from raysim.report.paired import equal
-from raysim.report.targets import in_words
-from raysim.report.units import PRIVACY, duration, is_total, label, with_spread, with_unit
-from raysim.report.written_table import WrittenTable
-from raysim.spec.fields import value_text
-from raysim.stopping import reason_in_brackets, why_over
-from raysim.stored.effects import field_of
+from raysim._experiment.config.fields import value_text
+from raysim._experiment.stopping import reason_in_brackets, why_over
+from raysim._experiment.storage.field_effects import field_of
+from raysim._report.formatted_table import WrittenTable
+from raysim._report.paired_statistics import equal
+from raysim._report.run_scoring import edge_of, mean_of, picks_round, target_of
+from raysim._report.targets import in_words
+from raysim._report.units import PRIVACY, duration, is_total, label, with_spread, with_unit
 
-from ..records import group_by_trial, nearest
+from ..storage.run_records import group_by_trial, nearest
 
 if TYPE_CHECKING:
-    from ..definition import SweepDefinition
-    from ..records import Run
-    from ..sweep_outline import SweepOutline
+    from ..storage.run_records import Run
+    from ..storage.sweep_outline import SweepOutline
+    from ..sweeps.definition import SweepDefinition
 
 NO_VALUE = "not measured"
 _HUGE = 1e7  # losses above this are too large for their digits to matter
@@ -255,7 +255,7 @@ def _as_table(rows: list[dict[str, Any]], fields: list[str]) -> pd.DataFrame:
 
 def line(run: Run, definition: SweepDefinition, told: set[str] | None = None) -> str:
     """Describe how a run ended: "lr=0.1, seed 0: loss 0.213, 1.2 s"; ``told`` has the reasons of earlier lines."""
-    from ..spaces import label as words
+    from ..search.spaces import label as words
 
     who = (words(run.values) or "as it is") + (f", seed {run.seed}" if len(definition.seeds) > 1 else "")
     metric = definition.block.metric
@@ -289,7 +289,7 @@ def table_with_units(table: pd.DataFrame, outline: SweepOutline, columns: Sequen
         outline: the sweep.
         columns: those that ``summary_table`` was given.
     """
-    from ..spaces import names
+    from ..search.spaces import names
 
     metric = outline.block.metric
     short = names(list(outline.spaces))

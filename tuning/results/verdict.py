@@ -8,17 +8,17 @@ import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from raysim.report import judging, units
-from raysim.report.headline import ALSO_OWN, OF_SERVER
-from raysim.report.paired import paired_difference
+from raysim._report import run_scoring, units
+from raysim._report.headline_metric import ALSO_OWN, OF_SERVER
+from raysim._report.paired_statistics import paired_difference
 
-from ..spaces import label
+from ..search.spaces import label
 from . import comparable
 from .table import fields_at_edge, summary_table
 
 if TYPE_CHECKING:
-    from ..records import Run
-    from ..sweep_outline import SweepOutline
+    from ..storage.run_records import Run
+    from ..storage.sweep_outline import SweepOutline
 
 NAMED = 4  # configurations in a sentence
 
@@ -106,22 +106,26 @@ class Verdict:
         finished = [run for run in self._runs if run.status == "finished"]
         if self._rows[0].get("value_round") == 0:
             yield "The best value is that of the initial model: training did not improve on it."
-        if budget := judging.budget_of(self._at):
+        if budget := run_scoring.budget_of(self._at):
             rare = sorted({run.trial for run in finished if math.isnan(self._values[run.trial][run.seed])})
             short = sorted(
                 {
                     run.trial
                     for run in finished
-                    if judging.leaves_unspent(run.rows, budget, self._outline.written_rounds(run.values))
+                    if run_scoring.leaves_unspent(run.rows, budget, self._outline.written_rounds(run.values))
                 }
             )
             if rare:
                 yield f"No measurement after round 0 is within the budget for {self._name_trials(rare)}."
             if short:
                 yield f"The runs of {self._name_trials(short)} end before the budget is spent. Raise rounds."
-        if window := judging.window_of(self._at):
+        if window := run_scoring.window_of(self._at):
             few = sorted(
-                {run.trial for run in finished if len(judging.evaluations(run.rows, self._metric)) < window}
+                {
+                    run.trial
+                    for run in finished
+                    if len(run_scoring.evaluations(run.rows, self._metric)) < window
+                }
             )
             if few:
                 names = self._name_trials(few)

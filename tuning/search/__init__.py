@@ -1,13 +1,13 @@
 """Chooses the configurations of a sweep without Ray.
 
-declared.py       the fields that an experiment's parts declare worth tuning, and ranges around their values
-axes.py           the round values that a search may try, numbered along each space
-coordinates.py    configurations as vectors
-gaussian_process.py, model.py   what the trials say about other configurations
-adaptive.py       the search that follows that model; studies, sweeps and regimes use it
-scores.py         runs as the search sees them
-stages.py         the search of a sweep, with its state: ask it for runs, and tell it their results
-local_steps.py    configurations around a good one, without the model
-refinement.py     goes on with more seeds where results are noisy
-quasi_random.py   draws that cover a cube evenly
+default_ranges.py  the fields that an experiment's parts declare worth tuning, and ranges around their values
+axes.py            the round values that a search may try, numbered along each space
+coordinates.py     configurations as vectors
+gaussian_process.py, surrogate_model.py   what the trials say about other configurations
+adaptive.py        the search that follows that model; studies, sweeps and regimes use it
+scores.py          runs as the search sees them
+stages.py          the search of a sweep, with its state: ask it for runs, and tell it their results
+neighbours.py      configurations around a good one, without the model
+refinement.py      goes on with more seeds where results are noisy
+quasi_random.py    draws that cover a cube evenly
 """

@@ -19,13 +19,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import numpy as np
 
-from ..spaces import Space
 from .axes import PER_DECADE, Axis
 from .coordinates import Coordinates, Point, is_learning_rate
 from .gaussian_process import normal_draws
-from .local_steps import LocalSteps
-from .model import ScoreModel, size_of
+from .neighbours import LocalSteps
 from .quasi_random import even_draws
+from .spaces import Space
+from .surrogate_model import ScoreModel, size_of
 
 STAGE = 3  # trials that a search proposes at once, by default
 CANDIDATES = 400

@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from ..spaces import DIGITS, Listed, Space
+from .spaces import DIGITS, Listed, Space
 
 DECADE = (1, 1.25, 1.5, 2, 2.5, 3, 4, 5, 6, 8, 10)
 """The values of a logarithmic axis from 1 to 10. Each is at most a third above the one before."""

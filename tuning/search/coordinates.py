@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from ..spaces import Listed, Space
 from .axes import LINEAR, PER_DECADE, Axis, log_position
+from .spaces import Listed, Space
 
 Point = dict[str, Any]
 

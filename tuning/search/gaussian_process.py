@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim.core import streams
+from raysim._core import streams
 
 LENGTH = 0.8  # the usual length of the first coordinate, in decades
 OTHER_LENGTH = 1.0  # and of the others, along the valley

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raysim.core import streams
+from raysim._core import streams
 
 
 def halton_draws(paths: Sequence[str], number: int, *key: int | str) -> np.ndarray:

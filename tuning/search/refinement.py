@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from ..records import Run
-from ..sweep_block import FINALISTS
+from ..storage.run_records import Run
+from ..sweeps.sweep_config import FINALISTS
 from .adaptive import NEGLIGIBLE, STAGE
 from .coordinates import Point
-from .local_steps import LocalSteps
-from .model import size_of
+from .neighbours import LocalSteps
 from .scores import scores_of
+from .surrogate_model import size_of
 
 if TYPE_CHECKING:
-    from ..definition import Key, SweepDefinition
+    from ..sweeps.definition import Key, SweepDefinition
 
 # A search is refined if its finalists' standard deviation over seeds exceeds a share of their mean. Less is needed
 # beside a trial that diverged, since the edge of divergence then moves with the seed too.

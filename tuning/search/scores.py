@@ -6,10 +6,10 @@ import math
 from collections.abc import Mapping, Sequence
 from statistics import fmean
 
-from raysim.report import judging, units
+from raysim._report import run_scoring, units
 
-from ..records import Run
-from ..sweep_block import SweepConfig
+from ..storage.run_records import Run
+from ..sweeps.sweep_config import SweepConfig
 
 _LEAST_SHARE = 1e-6
 
@@ -47,17 +47,17 @@ def scores_of(
         mode: the direction of its metric.
         by: another column with its direction, which is read in the rounds that decide on the metric.
     """
-    target, (column, direction) = judging.target_of(block.at), by or (block.metric, mode)
+    target, (column, direction) = run_scoring.target_of(block.at), by or (block.metric, mode)
 
     def value(run: Run) -> float:
         rows = run.deciding_rows(block.metric, mode, block.at)
         if rows and target and units.is_cost(column):  # many runs reach a target in the same round
-            return judging.cost_to_target(run.rows, target, column, interpolate=True)
-        return judging.mean_of(rows, column)
+            return run_scoring.cost_to_target(run.rows, target, column, interpolate=True)
+        return run_scoring.mean_of(rows, column)
 
     def is_lost(run: Run) -> bool:
         rows = run.deciding_rows(block.metric, mode, block.at) or run.rows[-1:]
-        has_exploded = judging.has_exploded(run.rows, rows, next(iter(target or [block.metric])))
+        has_exploded = run_scoring.has_exploded(run.rows, rows, next(iter(target or [block.metric])))
         return has_exploded or run.status_at(block.at) in ("diverged", "failed")
 
     scores, shares = [], []
@@ -65,6 +65,6 @@ def scores_of(
         is_sound, shared = not any(map(is_lost, runs)), runs[: block.seeds]
         scores.append(as_score(column, fmean(map(value, shared)), direction) if is_sound else math.inf)
         shares.append(
-            fmean(judging.share_of_way(run.rows, target) for run in shared) if is_sound and target else 1
+            fmean(run_scoring.share_of_way(run.rows, target) for run in shared) if is_sound and target else 1
         )
     return with_misses(scores, shares)

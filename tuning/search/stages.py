@@ -12,18 +12,18 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-from raysim.report import judging
+from raysim._report import run_scoring
 
-from ..earlier.searches import is_earlier_search
-from ..records import Run, group_by_trial
+from ..legacy.searches import is_earlier_search
 from ..results.table import summary_table
-from ..sweep_block import FINALISTS, most_points
+from ..storage.run_records import Run, group_by_trial
+from ..sweeps.sweep_config import FINALISTS, most_points
 from .coordinates import Point
 from .refinement import Refinement, Trials, needs_refinement
 from .scores import scores_of
 
 if TYPE_CHECKING:
-    from ..definition import Key, SweepDefinition
+    from ..sweeps.definition import Key, SweepDefinition
 
 FINALS = 3  # the most groups of finalists
 USUAL_TRIALS = 6  # of a search of open length, and as many again for each field
@@ -305,8 +305,8 @@ class StagedSearch:
         trials = group_by_trial(ended)
         scores = scores_of(trials, block, self.definition.mode)
         best = trials[scores.index(min(scores))][0]
-        judged = next(iter(judging.target_of(block.at) or ()), block.metric)
-        is_stuck = judging.is_stuck(best.rows, judged)
+        judged = next(iter(run_scoring.target_of(block.at) or ()), block.metric)
+        is_stuck = run_scoring.is_stuck(best.rows, judged)
         winners = [point for point in self._winners_of_special_cases() if point not in points]
         # Their trials are kept free whether or not they have ended, since that must not change the search.
         reserved = len(self.special_cases)

@@ -7,24 +7,24 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from raysim import spec
-from raysim.core.plugin import ConfigError, shown
-from raysim.files.file_paths import anchor_paths
-from raysim.report import judging
-from raysim.report.headline import intended_column
-from raysim.simulation import Simulation
-from raysim.spec.dotted_paths import merge_changes
-from raysim.spec.sweep_overrides import read_tree
-from raysim.study.comparable import have_different_losses, shared_metric, with_same_evaluations
-from raysim.study.run_folders import slugs
-from raysim.study.variants import LABEL, naming_variant, require_few
-from raysim.user_code.import_paths import looked_for_in
-from raysim.user_code.places import code_places
+from raysim._core.files.file_paths import anchor_paths
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.user_code.import_paths import looked_for_in
+from raysim._core.user_code.search_folders import code_places
+from raysim._experiment import config
+from raysim._experiment.config.dotted_paths import merge_changes
+from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study.comparable_metrics import have_different_losses, shared_metric, with_same_evaluations
+from raysim._jobs.study.run_folders import slugs
+from raysim._jobs.study.variants import LABEL, naming_variant, require_few
+from raysim._report import run_scoring
+from raysim._report.headline_metric import intended_column
 
-from ..definition import SweepDefinition, base_experiment
-from ..search.declared import declared_spaces, fields_to_tune, number_inside
-from ..sweep_block import SAMPLES, SweepConfig, read_block, read_over, with_spaces
-from ..tune.given_objects import with_own_terms
+from ..ray_tune.user_objects import with_own_terms
+from ..search.default_ranges import declared_spaces, fields_to_tune, number_inside
+from ..sweeps.definition import SweepDefinition, base_experiment
+from ..sweeps.sweep_config import SAMPLES, SweepConfig, read_block, read_over, with_spaces
 
 Definitions = dict[str, SweepDefinition]
 
@@ -33,7 +33,7 @@ def of_text(text: str, overrides: list[str], name: str, folder: Path | None) -> 
     """Return the name of the sweep in a YAML text, and its variants; see ``SweepDefinition.from_yaml``."""
     tree = read_tree(text, overrides)
     block = read_block(tree.pop("sweep"))
-    spec.name_it(tree, name, "sweep")
+    config.name_it(tree, name, "sweep")
     experiments = {}
     spaces = {}
     with looked_for_in(*([] if folder is None else [folder]), *code_places(text, folder or "")):
@@ -62,9 +62,9 @@ def of_experiment(experiment: Simulation, fields: dict[str, Any]) -> Definitions
     )
 
 
-def _align_evaluations(experiments: dict[str, Simulation], at: judging.At) -> dict[str, Simulation]:
+def _align_evaluations(experiments: dict[str, Simulation], at: run_scoring.At) -> dict[str, Simulation]:
     """Return the experiments with the same rounds of evaluation, if they are ranked at a target."""
-    return with_same_evaluations(experiments) if judging.target_of(at) else experiments
+    return with_same_evaluations(experiments) if run_scoring.target_of(at) else experiments
 
 
 def _split_variants(block: SweepConfig) -> Iterator[tuple[str, Any, dict[str, Any]]]:
@@ -170,7 +170,7 @@ def _with_common_metric(block: SweepConfig, experiments: list[Simulation]) -> Sw
     if have_different_losses(experiments) and metric.removeprefix("val_") == "loss":
         shared = shared_metric(experiments)
         metric = metric.replace("loss", shared) if isinstance(shared, str) else metric
-    target = judging.target_of(block.at)
+    target = run_scoring.target_of(block.at)
     at = (
         {intended_column(column, experiments): value for column, value in target.items()}
         if target

@@ -10,16 +10,16 @@ import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.ticker import MaxNLocator
 
-from raysim.report import plots
-from raysim.report.charts import Axis, Chart, ChartGroup, Series, plain_numbers
-from raysim.report.notebook_figure import Figure
-from raysim.report.units import axis_label, scale
-from raysim.study.grid import Grid
-from raysim.study.panels import draw_grid
+from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.panels import draw_grid
+from raysim._report import plots
+from raysim._report.charts import Axis, Chart, ChartGroup, Series, plain_numbers
+from raysim._report.notebook_figure import Figure
+from raysim._report.units import axis_label, scale
 
-from ..records import group_by_trial
 from ..results.figures import quiet
-from ..single_sweep import Sweep
+from ..storage.run_records import group_by_trial
+from ..sweeps.single_sweep import Sweep
 
 _ROOM = 3.0  # the axis covers so many times the spread of the results at half of the trials and later
 

@@ -11,31 +11,31 @@ from typing import Any
 
 import pandas as pd
 
-from raysim.core.plugin import ConfigError, shown
-from raysim.report import judging, units
-from raysim.report.columns import may_be_of_probe
-from raysim.report.headline import intended_column
-from raysim.report.written_table import WrittenTable
-from raysim.runtime.jobs.reporting import notify
-from raysim.runtime.jobs.searches import Search
-from raysim.simulation import Simulation
-from raysim.spec.dotted_paths import merge_changes
-from raysim.stopping import Stop
-from raysim.study import validation
-from raysim.study.grid import Grid
-from raysim.study.run_folders import inside, slugs
-from raysim.study.variants import naming_variant
+from raysim._core.plugin import ConfigError, shown
+from raysim._experiment.config.dotted_paths import merge_changes
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.stopping import Stop
+from raysim._jobs.event_reporting import notify
+from raysim._jobs.searches import Search
+from raysim._jobs.study import validation
+from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.run_folders import inside, slugs
+from raysim._jobs.study.variants import naming_variant
+from raysim._report import run_scoring, units
+from raysim._report.columns import may_be_of_probe
+from raysim._report.formatted_table import WrittenTable
+from raysim._report.headline_metric import intended_column
 
-from ..definition import SweepDefinition, base_experiment, with_point
-from ..earlier.studies import earlier_spaces, with_earlier_trials, wrong_fields
+from ..legacy.studies import earlier_spaces, with_earlier_trials, wrong_fields
 from ..results.best import Best, NoBest, end_at
-from ..spaces import Listed
-from ..sweep_block import SweepConfig, read_block
-from ..sweep_folder import Folder
+from ..search.spaces import Listed
+from ..storage.sweep_folder import Folder
+from ..sweeps.definition import SweepDefinition, base_experiment, with_point
+from ..sweeps.sweep_config import SweepConfig, read_block
 from . import definitions, tuned_fields
 from .special_cases import link_special_cases
-from .tuning_luck import TuningLuck
 from .tuning_report import TuningReport
+from .tuning_variance import TuningLuck
 from .variant_sweep import VariantSweep
 
 
@@ -97,9 +97,9 @@ class StudyTuning:
         grid: Grid | None = None,
     ) -> None:
         block = _read_tune(tune)
-        self.target = _agree("target", target, judging.target_of(block.at))
-        self.budget = _agree("budget", budget, judging.budget_of(block.at) and block.at)
-        self.at = "last" if judging.budget_of(block.at) or judging.target_of(block.at) else block.at
+        self.target = _agree("target", target, run_scoring.target_of(block.at))
+        self.budget = _agree("budget", budget, run_scoring.budget_of(block.at) and block.at)
+        self.at = "last" if run_scoring.budget_of(block.at) or run_scoring.target_of(block.at) else block.at
         self._name = name
         self._written = block
         self._grid = grid
@@ -163,7 +163,7 @@ class StudyTuning:
 
     def _with_measure(self, block: SweepConfig) -> SweepConfig:
         """Rank as the study compares, but on validation examples."""
-        at = "last" if judging.budget_of(block.at) else block.at
+        at = "last" if run_scoring.budget_of(block.at) else block.at
         metric = block.metric
         if self.target and (not self._has_metric or units.is_cost(metric)):
             at = {self._held_column(column): value for column, value in self.target.items()}
@@ -203,7 +203,7 @@ class StudyTuning:
         with naming_variant(label):
             experiment = validation.for_tuning(experiment, self._block.seeds + self._block.rechecks)
             stop = list(experiment.stop)
-            if (target := judging.target_of(self._block.at)) and Stop(target=target) not in stop:
+            if (target := run_scoring.target_of(self._block.at)) and Stop(target=target) not in stop:
                 stop.append(Stop(target=target))
             # Probes take time, and keep runs out of stacks.
             return experiment.replaced(

@@ -6,14 +6,14 @@ import contextlib
 from collections.abc import Mapping
 from typing import Any
 
-from raysim.core.common.equality import same
-from raysim.core.plugin import ConfigError
+from raysim._core.common.equality import same
+from raysim._core.plugin import ConfigError
+from raysim._experiment.config.fields import field_at
 from raysim.optimizers import SGD
 from raysim.rules.averaging import Averaging
-from raysim.spec.fields import field_at
 
-from ..definition import SweepDefinition
 from ..search.stages import StagedSearch
+from ..sweeps.definition import SweepDefinition
 
 
 def link_special_cases(searches: Mapping[str, StagedSearch]) -> list[str]:

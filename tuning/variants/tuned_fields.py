@@ -7,15 +7,15 @@ import itertools
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
-from raysim import spec
-from raysim.core.common.equality import same
-from raysim.core.plugin import ConfigError
-from raysim.simulation import Simulation
-from raysim.spec.fields import field_at, value_text
-from raysim.study.grid import Grid
+from raysim._core.common.equality import same
+from raysim._core.plugin import ConfigError
+from raysim._experiment import config
+from raysim._experiment.config.fields import field_at, value_text
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study.conditions import Grid
 
-from ..records import Run
-from ..search.declared import declared_spaces, number_inside
+from ..search.default_ranges import declared_spaces, number_inside
+from ..storage.run_records import Run
 
 
 def fixed_by_conditions(
@@ -110,7 +110,7 @@ def fixed_by_twins(
 
 def untuned_numbers(experiment: Simulation, known: Collection[str]) -> dict[str, float]:
     """Return the rule's numeric fields that are not among the known ones; of the parts inside it, only those in use."""
-    paths = [path for path in spec.all_paths(experiment.rule, "rule.") if path not in known]
+    paths = [path for path in config.all_paths(experiment.rule, "rule.") if path not in known]
     values = {path: field_at(experiment, path)[1] for path in paths}
     numbers = {path: value for path, value in values.items() if type(value) in (int, float)}
     return {path: value for path, value in numbers.items() if value or path.count(".") == 1}

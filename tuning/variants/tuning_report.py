@@ -8,23 +8,23 @@ from dataclasses import dataclass, replace
 
 import pandas as pd
 
-from raysim import spec
-from raysim.report import judging, units
-from raysim.report.field_labels import field_labels
-from raysim.report.headline import validates
-from raysim.report.written_table import WrittenTable, cross_table
-from raysim.simulation import Simulation
-from raysim.spec.fields import field_at, value_text
-from raysim.study import validation
-from raysim.study.grid import Grid
-from raysim.study.protocol import span_text
-from raysim.study.stated_settings import join_words
-from raysim.study.verdict import name_cells, quote_names
+from raysim._experiment import config
+from raysim._experiment.config.fields import field_at, value_text
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study import validation
+from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.protocol_text import span_text
+from raysim._jobs.study.settings_in_prose import join_words
+from raysim._jobs.study.verdict import name_cells, quote_names
+from raysim._report import run_scoring, units
+from raysim._report.field_labels import field_labels
+from raysim._report.formatted_table import WrittenTable, cross_table
+from raysim._report.headline_metric import validates
 
 from ..results import ranking
 from ..results.best import why_no_best
 from . import tuned_fields
-from .tuning_luck import LUCK_RULE, TuningLuck
+from .tuning_variance import LUCK_RULE, TuningLuck
 from .variant_sweep import EDGE, EDGE_NOTE, VariantSweep, short_names
 
 
@@ -50,7 +50,7 @@ class TuningReport:
     fixed: dict[str, list[str]]
     earlier: Collection[str]
     target: dict[str, float] | None
-    at: judging.At
+    at: run_scoring.At
 
     @functools.cached_property
     def luck(self) -> TuningLuck:
@@ -191,7 +191,7 @@ class TuningReport:
             yield f"{path} has no effect: its trials tie{span}."
         if not idle and len(table := found.table()) > 1 and table["tied"].all():
             yield f"all trials tie by {units.label(found.outline.block.metric)}, so the first is taken."
-        if any(part.where == "rule" for part in spec.own_parts(self.variants[label])):
+        if any(part.where == "rule" for part in config.own_parts(self.variants[label])):
             yield self._describe_untuned(label)
 
     def _describe_untuned(self, label: str) -> str:

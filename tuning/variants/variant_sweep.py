@@ -19,48 +19,48 @@ from typing import TYPE_CHECKING, Any, overload
 
 import pandas as pd
 
-from raysim.core.plugin import ConfigError
-from raysim.engine.machine.torch_defaults import torch_defaults
-from raysim.files.folder_names import command, require_folder_name
-from raysim.report import judging, units
-from raysim.report.charts import ChartGroup
-from raysim.report.job_events import Planned
-from raysim.report.job_report import JobReport
-from raysim.report.paired import equal
-from raysim.report.written_table import Format, WrittenTable, write
-from raysim.runtime.jobs.progress_file import is_progress_file
-from raysim.runtime.jobs.reporting import join_job, report, report_job, report_start
-from raysim.runtime.jobs.searches import Search, run_searches
-from raysim.runtime.listeners.events import like_ctrl_c
-from raysim.runtime.snapshot.snapshot import as_job
-from raysim.simulation import Simulation
-from raysim.spec.fields import names, value_text
-from raysim.stored import owner, storage
-from raysim.stored.digests import Digests
-from raysim.stored.report_files import renew_report
-from raysim.study.comparable import Meanings
-from raysim.study.grid import Grid
-from raysim.study.pairwise_tests import PairwiseTests
-from raysim.study.panels import MOST
-from raysim.study.run_folders import inside, slugs
-from raysim.study.samples import read_samples
-from raysim.study.variants import naming_variant
-from raysim.study.verdict import describe_verdicts, name_cells, quote_few, summarise_verdict
+from raysim._actors.snapshot.snapshot import as_job
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._coordinator.listeners.events import like_ctrl_c
+from raysim._core.files.folder_names import command, require_folder_name
+from raysim._core.plugin import ConfigError
+from raysim._experiment.config.fields import names, value_text
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import file_io, folder_lock
+from raysim._experiment.storage.digests import Digests
+from raysim._experiment.storage.report_files import renew_report
+from raysim._jobs.event_reporting import join_job, report, report_job, report_start
+from raysim._jobs.progress_file import is_progress_file
+from raysim._jobs.searches import Search, run_searches
+from raysim._jobs.study.comparable_metrics import Meanings
+from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.pairwise_tests import PairwiseTests
+from raysim._jobs.study.panels import MOST
+from raysim._jobs.study.run_folders import inside, slugs
+from raysim._jobs.study.run_outcomes import read_samples
+from raysim._jobs.study.variants import naming_variant
+from raysim._jobs.study.verdict import describe_verdicts, name_cells, quote_few, summarise_verdict
+from raysim._report import run_scoring, units
+from raysim._report.charts import ChartGroup
+from raysim._report.formatted_table import Format, WrittenTable, write
+from raysim._report.job_events import Planned
+from raysim._report.job_report import JobReport
+from raysim._report.paired_statistics import equal
 
-from ..definition import SweepDefinition
-from ..records import Run, group_by_trial, paths_of
 from ..results import ranking, table as tables
 from ..results.best import NoBest
-from ..running import search_of
-from ..single_sweep import NO_RUNS, ROOT, Sweep
-from ..sweep_folder import VARIANTS, Folder
-from ..sweep_outline import SweepOutline
-from ..sweep_work import OpenSweep
+from ..storage.run_records import Run, group_by_trial, paths_of
+from ..storage.sweep_folder import VARIANTS, Folder
+from ..storage.sweep_outline import SweepOutline
+from ..sweeps.definition import SweepDefinition
+from ..sweeps.running import search_of
+from ..sweeps.single_sweep import NO_RUNS, ROOT, Sweep
+from ..sweeps.sweep_work import OpenSweep
 from .special_cases import link_special_cases
-from .tuning_luck import TuningLuck
+from .tuning_variance import TuningLuck
 
 if TYPE_CHECKING:
-    from raysim.report.notebook_figure import Figure
+    from raysim._report.notebook_figure import Figure
 
 EDGE = "†"
 EDGE_NOTE = f"{EDGE} The value is the smallest or largest that was tried; a better one may lie beyond."
@@ -95,7 +95,7 @@ class VariantSweep:
             require_folder_name("The sweep's name", name)
             folder = ROOT / name
         self.name = name
-        self.folder = None if folder is None else storage.as_place(folder)
+        self.folder = None if folder is None else file_io.as_place(folder)
         self._folders = slugs(list(definitions))
         self.variants = {
             label: Sweep(definition, self.folder and inside(self.folder, self._folders[label]))
@@ -118,7 +118,7 @@ class VariantSweep:
         Raises:
             ConfigError: there is no such sweep.
         """
-        place = storage.as_place(folder)
+        place = file_io.as_place(folder)
         name, folders = read_variants(place)
         variants = {label: Sweep.read(inside(place, each), overrides) for label, each in folders.items()}
         loaded = cls(name, {label: each.outline for label, each in variants.items()}, place)
@@ -128,7 +128,7 @@ class VariantSweep:
     @property
     def exists(self) -> bool:
         """True if its folder holds a sweep with variants."""
-        return self.folder is not None and VARIANTS in storage.entries(self.folder)
+        return self.folder is not None and VARIANTS in file_io.entries(self.folder)
 
     @as_job
     @torch_defaults()
@@ -189,14 +189,18 @@ class VariantSweep:
         if not self.exists:
             ours = [
                 name
-                for name in storage.entries(self.folder)
-                if not (owner.is_system_file(name) or name == JOB_FILE or is_progress_file(self.folder, name))
+                for name in file_io.entries(self.folder)
+                if not (
+                    folder_lock.is_system_file(name)
+                    or name == JOB_FILE
+                    or is_progress_file(self.folder, name)
+                )
             ]
             if Folder(self.folder).exists:
                 raise ConfigError(f"{self.folder} holds a sweep without variants. Choose another --folder.")
             if ours:
                 raise ConfigError(
-                    f"{owner.not_empty(self.folder, ours)} It holds no sweep. Choose another --folder."
+                    f"{folder_lock.not_empty(self.folder, ours)} It holds no sweep. Choose another --folder."
                 )
         if resume and (fresh or not self.exists):
             Folder(self.folder).check_resume_options(resume, fresh)
@@ -219,7 +223,7 @@ class VariantSweep:
         try:
             self._store("best.yaml", self.best_yaml())
         except NoBest:
-            storage.folder(self.folder).remove("best.yaml")
+            file_io.folder(self.folder).remove("best.yaml")
 
     def _store(self, name: str, content: str | bytes) -> None:
         if self.folder is None:
@@ -227,7 +231,7 @@ class VariantSweep:
         try:
             if isinstance(self.folder, Path):
                 self.folder.mkdir(parents=True, exist_ok=True)
-            storage.folder(self.folder).write(name, content)
+            file_io.folder(self.folder).write(name, content)
         except OSError as error:
             raise ConfigError(f"The sweep's folder {self.folder} cannot be written: {error}.") from None
 
@@ -470,7 +474,7 @@ class VariantSweep:
                 if run.status != "failed" and run.rows:
                     curves.setdefault(label, []).append(_curve_until_result(run, each.outline, metric))
         tuning = TuningLuck(begun)
-        target = judging.target_of(outline.block.at)
+        target = run_scoring.target_of(outline.block.at)
         samples = read_samples(curves, metric, target, last=1, luck=tuning.luck_by_label(metric))
         return PairwiseTests(
             metric,
@@ -523,7 +527,7 @@ def _curve_until_result(run: Run, outline: SweepOutline, column: str) -> pd.Data
     deciding = run.deciding_rows(block.metric, outline.mode, block.at)
     last = (deciding or run.rows)[-1]
     rows = [row for row in run.rows if row["round"] < last["round"]]
-    table = pd.DataFrame([*rows, {**last, column: judging.mean_of(deciding, block.metric)}], dtype=float)
+    table = pd.DataFrame([*rows, {**last, column: run_scoring.mean_of(deciding, block.metric)}], dtype=float)
     table.attrs["seed"] = run.seed
     return table
 
@@ -543,7 +547,7 @@ def read_variants(folder: Path | str) -> tuple[str, dict[str, str]]:
         ConfigError: the folder holds no sweep with variants.
     """
     with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
-        facts = json.loads(storage.text(folder, VARIANTS) or "")
+        facts = json.loads(file_io.text(folder, VARIANTS) or "")
         if facts["variants"] and facts["variants"] == slugs(list(facts["variants"])):
             return str(facts["name"]), facts["variants"]
     raise ConfigError(f"{folder} holds no sweep with variants: its {VARIANTS} is missing or damaged.")

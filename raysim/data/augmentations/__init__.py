@@ -1,6 +1,6 @@
 """Random image augmentations. To add one, write a file here and add its name below."""
 
-from raysim.core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints
 from raysim.data.augmentations.augmentation import Augmentation
 from raysim.data.augmentations.crops import RandomCrop, RandomFlip
 from raysim.data.augmentations.torchvision import Torchvision

@@ -11,11 +11,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.core import streams
-from raysim.core.interfaces import Dataset
-from raysim.core.plugin import ConfigError, Plugin
-from raysim.core.warning_categories import DataWarning
-from raysim.engine.machine import global_generators
+from raysim._clients.hardware import global_generators
+from raysim._core import streams
+from raysim._core.interfaces import Dataset
+from raysim._core.plugin import ConfigError, Plugin
+from raysim._core.warning_categories import DataWarning
 
 TRIED = 8  # images that are changed before a run; a random transform may fail for some draws only
 OVERSHOOT = 0.1  # beyond 0 and 1, as after bicubic resizing

@@ -9,8 +9,8 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
-from raysim.core import streams
-from raysim.core.plugin import Count
+from raysim._core import streams
+from raysim._core.plugin import Count
 from raysim.data.augment import moved, shifts
 from raysim.data.augmentations.augmentation import Augmentation, Levels
 

@@ -15,11 +15,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim import vision
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.warning_categories import DataWarning
+from raysim._clients.neural_network import torch_generator
+from raysim._core import torchvision_import
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.warning_categories import DataWarning
 from raysim.data.augmentations.augmentation import Augmentation, Levels
-from raysim.network import torch_generator
 
 CUTTING = {
     "AugMix", "AutoAugment", "ColorJitter", "GaussianNoise", "RandAugment", "RandomAdjustSharpness",
@@ -127,7 +127,7 @@ class Torchvision(Augmentation):
 @functools.lru_cache(maxsize=64)
 def _build_transform(name: str, options: str) -> Callable[[Tensor], Any]:
     """Return the transform, or raise ConfigError for an unknown name or argument."""
-    known = vision.transforms()
+    known = torchvision_import.transforms()
     if not isinstance(getattr(known, name, None), type):
         close = difflib.get_close_matches(name, vars(known), n=1)
         hint = f" Did you mean {close[0]}?" if close else ""

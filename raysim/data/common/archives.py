@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from raysim.core.interfaces import DataError
+from raysim._core.interfaces import DataError
 
 
 def is_archive(file: Path) -> bool:

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from raysim.core.interfaces import DataError
+from raysim._core.interfaces import DataError
 
 
 def as_array(column: Any, name: str, place: Callable[[int], str]) -> np.ndarray:

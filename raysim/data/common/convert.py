@@ -9,11 +9,11 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from raysim.core.named import NamedOwners, names_of
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
+from raysim._clients.datasets.file_array import AnyArray, FileArray, in_pieces, of_whole
+from raysim._core.by_client_name import NamedOwners, names_of
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
 from raysim.data.common.spelling import unify_spelling
-from raysim.engine.examples.file_array import AnyArray, FileArray, in_pieces, of_whole
 
 A = TypeVar("A", np.ndarray, FileArray)
 LARGEST = float(np.finfo(np.float32).max)

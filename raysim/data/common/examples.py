@@ -12,15 +12,15 @@ import numpy as np
 import torch
 from pydantic import Field
 
-from raysim.core import streams
-from raysim.core.interfaces import DataError, Dataset, Input
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
+from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._core import streams
+from raysim._core.interfaces import DataError, Dataset, Input
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
+from raysim._exchange.evaluation.held_out import by_label, spread
 from raysim.data.arrays import Arrays
 from raysim.data.common.convert import NUMBERS, as_owners, is_missing
 from raysim.data.common.spelling import unify_spelling, warn_of_letter_case
-from raysim.evaluation.held_out import by_label, spread
-from raysim.network.packed_inputs import unpack
 
 TestPart = str | Annotated[float, Field(gt=0, lt=1)]
 """The test set: its name, or the share of every client's training examples to hold out."""

@@ -8,18 +8,18 @@ from typing import Any
 
 import numpy as np
 
-from raysim.core.common.unread import require_arrays
-from raysim.core.interfaces import Data, Dataset, Loss
-from raysim.core.losses import OwnLoss, Standardized, name_of
-from raysim.core.plugin import ConfigError, shown
+from raysim._clients.datasets.file_array import AnyArray, CorpusArray, FileArray, LazyArray, in_file
+from raysim._clients.datasets.lazy_permutation import AnyOrder
+from raysim._clients.hardware import memory_estimate
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.files import job_input_cache
+from raysim._core.interfaces import Data, Dataset, Loss
+from raysim._core.losses import OwnLoss, Standardized, name_of
+from raysim._core.plugin import ConfigError, shown
 from raysim.data.common.convert import as_numbers, require_finite
-from raysim.data.common.first_reading import read_as_first
-from raysim.data.common.made_once import can_share, is_large, make_once, name_by_content
-from raysim.engine.examples.computed_order import AnyOrder
-from raysim.engine.examples.file_array import AnyArray, CorpusArray, FileArray, LazyArray, in_file
-from raysim.engine.machine import memory
-from raysim.engine.machine.torch_defaults import torch_defaults
-from raysim.files import kept_inputs
+from raysim.data.common.job_data_cache import read_as_first
+from raysim.data.common.shared_cache import can_share, is_large, make_once, name_by_content
 
 PIECE = 1 << 22  # numbers moved at once; small compared with the data
 LONG_ROW = 2048  # bytes from which a call for each row is faster than strips of columns
@@ -49,8 +49,8 @@ def read(data: Data) -> Dataset:
 
 def _read_now(data: Data) -> Dataset:
     what, advice = f"The data {type(data).__name__}", "Use fewer or smaller examples."
-    memory.require(what, _MADE * data.numbers(), advice)
-    with memory.explained(what, advice):
+    memory_estimate.require(what, _MADE * data.numbers(), advice)
+    with memory_estimate.explained(what, advice):
         dataset = data.load()
     return check_dataset(dataset, type(data).__name__) if _is_users(data) else _with_columns(dataset, data)
 
@@ -145,7 +145,7 @@ def check_dataset(dataset: Any, name: str) -> Dataset:
             raise ConfigError(
                 f"{name}: {part} has {parts[part].shape[1]} columns, and its inputs "
                 f"{', '.join(given.name for given in dataset.inputs)} take {width}. Create both with "
-                "raysim.network.packed_inputs.pack."
+                "raysim._clients.neural_network.packed_inputs.pack."
             )
     return dataclasses.replace(dataset, **parts)
 
@@ -185,7 +185,7 @@ def reorder_examples(dataset: Dataset, order: AnyOrder, data: Data, source: Any 
         return dataset
     free = not _is_users(data) and len(order) == len(old[0])
     name = None
-    kept = kept_inputs.CURRENT.get()
+    kept = job_input_cache.CURRENT.get()
     if kept and kept.is_in_worker and is_large(list(old)) and 2 * len(order) > len(old[0]):
         name = (source and name_by_content("order", source, order)) or name_by_content("order", old, order)
     x, y = make_once(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim.files.tables.names import tidy, warn_of_letter_case as warn_of_letter_case
+from raysim._core.files.tables.name_matching import tidy, warn_of_letter_case as warn_of_letter_case
 
 
 def unify_spelling(words: np.ndarray) -> np.ndarray:

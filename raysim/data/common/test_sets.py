@@ -10,27 +10,27 @@ from typing import Any, cast
 import numpy as np
 import torch
 
-from raysim.core.common.unread import require_arrays
-from raysim.core.interfaces import Data, DataError, Dataset, Loss, NamedSet
-from raysim.core.losses import HIDDEN
-from raysim.core.plugin import ConfigError, shown
-from raysim.core.traits import trait
+from raysim._clients.datasets.file_array import AnyArray, FileArray
+from raysim._clients.hardware import global_generators, memory_estimate
+from raysim._clients.neural_network.packed_inputs import unpack
+from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.files.file_paths import existing
+from raysim._core.files.read_on_driver import on_driver
+from raysim._core.interfaces import Data, DataError, Dataset, Loss, NamedSet
+from raysim._core.losses import HIDDEN
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.traits import trait
+from raysim._exchange.evaluation.class_names import class_names, class_numbers, has_classes
+from raysim._exchange.evaluation.test_set import TestSet
 from raysim.data.common import loading
 from raysim.data.common.archives import arrays_in
 from raysim.data.common.convert import as_float32, as_numbers
-from raysim.data.common.several_inputs import as_inputs, pack_inputs
+from raysim.data.common.multiple_inputs import as_inputs, pack_inputs
 from raysim.data.pixels.images import as_bytes, channels_first, standardise_bytes
-from raysim.data.pytorch.client_sets import is_set
+from raysim.data.pytorch.client_datasets import is_set
 from raysim.data.tables.tabular_data import Table
 from raysim.data.tokenizers import Tokenizer
 from raysim.data.torch_dataset import TorchDataset
-from raysim.engine.examples.file_array import AnyArray, FileArray
-from raysim.engine.machine import global_generators, memory
-from raysim.evaluation.class_names import class_names, class_numbers, has_classes
-from raysim.evaluation.test_set import TestSet
-from raysim.files.file_paths import existing
-from raysim.files.on_driver import on_driver
-from raysim.network.packed_inputs import unpack
 
 Pair = tuple[AnyArray, Any]  # inputs, and an array of targets or None
 _FEW = 16  # examples that show whether inputs are still the bytes that their notes describe
@@ -297,7 +297,9 @@ def _apply_change(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> 
     if asked.change is None:
         return x, y
     advice = "Write the changed examples to a file, and give that as data."
-    memory.require("change gets all examples at once, which", 2.0 * x.size * x.dtype.itemsize, advice)
+    memory_estimate.require(
+        "change gets all examples at once, which", 2.0 * x.size * x.dtype.itemsize, advice
+    )
     x_n = torch.tensor(x[:])  # copies, which the function may write to
     try:
         returned = asked.change(unpack(x_n, like.inputs) if like.inputs else x_n, torch.tensor(y))

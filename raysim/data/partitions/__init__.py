@@ -3,7 +3,7 @@
 To add one, write a frozen dataclass in a new file and add its name here.
 """
 
-from raysim.core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints
 from raysim.data.partitions.dirichlet import Dirichlet
 from raysim.data.partitions.explicit import Explicit
 from raysim.data.partitions.groups import ByGroup

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
-from raysim.core import streams
-from raysim.core.interfaces import Dataset, Partition
-from raysim.core.plugin import Count, CountOrZero, Positive
-from raysim.data.partitions.dealing import by_label, class_labels, index_vectors, require_examples, shuffled
-from raysim.engine.round_plan import IndexVectors
+from raysim._clients.round_plan import IndexVectors
+from raysim._core import streams
+from raysim._core.interfaces import Dataset, Partition
+from raysim._core.plugin import Count, CountOrZero, Positive
+from raysim.data.partitions.helpers import by_label, class_labels, index_vectors, require_examples, shuffled
 
 
 @dataclass(frozen=True)

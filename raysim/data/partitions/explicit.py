@@ -9,9 +9,9 @@ from typing import Annotated, Any
 import numpy as np
 import torch
 
-from raysim.core.interfaces import Dataset, Partition
-from raysim.core.named import NamedEntries, names_of, with_labels
-from raysim.core.plugin import ConfigError, Opaque
+from raysim._core.by_client_name import NamedEntries, names_of, with_labels
+from raysim._core.interfaces import Dataset, Partition
+from raysim._core.plugin import ConfigError, Opaque
 
 
 @dataclass(frozen=True, eq=False)

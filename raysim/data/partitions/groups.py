@@ -6,11 +6,11 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim.core.interfaces import Dataset, Partition
-from raysim.core.plugin import ConfigError, Count
-from raysim.data.partitions.dealing import index_vectors
-from raysim.engine.round_plan import IndexVectors
-from raysim.files.tables.names import natural_order
+from raysim._clients.round_plan import IndexVectors
+from raysim._core.files.tables.name_matching import natural_order
+from raysim._core.interfaces import Dataset, Partition
+from raysim._core.plugin import ConfigError, Count
+from raysim.data.partitions.helpers import index_vectors
 
 
 def places_by_name(data: Dataset) -> np.ndarray | None:

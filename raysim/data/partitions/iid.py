@@ -6,13 +6,13 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim.core import streams
-from raysim.core.interfaces import Dataset, Partition
-from raysim.core.plugin import Count
-from raysim.data.partitions.dealing import index_vectors, require_examples, shuffled
-from raysim.engine.examples.computed_order import ComputedOrder
-from raysim.engine.examples.file_array import CorpusArray
-from raysim.engine.round_plan import IndexVectors
+from raysim._clients.datasets.file_array import CorpusArray
+from raysim._clients.datasets.lazy_permutation import ComputedOrder
+from raysim._clients.round_plan import IndexVectors
+from raysim._core import streams
+from raysim._core.interfaces import Dataset, Partition
+from raysim._core.plugin import Count
+from raysim.data.partitions.helpers import index_vectors, require_examples, shuffled
 
 
 @dataclass(frozen=True)

@@ -7,10 +7,10 @@ from typing import Any
 
 import numpy as np
 
-from raysim.core.named import names_of
-from raysim.engine.examples.computed_order import AnyOrder
-from raysim.engine.examples.measured_sets import UNSEEN
-from raysim.engine.round_plan import Shards
+from raysim._clients.datasets.evaluation_sets import UNSEEN
+from raysim._clients.datasets.lazy_permutation import AnyOrder
+from raysim._clients.round_plan import Shards
+from raysim._core.by_client_name import names_of
 
 
 def with_names(shards: Shards, order_n: AnyOrder, partition: Any) -> Shards:

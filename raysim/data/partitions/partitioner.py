@@ -8,11 +8,11 @@ from typing import Annotated, Any
 
 import numpy as np
 
-from raysim.core.callable_parts import Called
-from raysim.core.interfaces import Dataset, Partition
-from raysim.core.plugin import ConfigError, Opaque
-from raysim.data.common.extras import import_optional
-from raysim.engine.examples.file_array import LazyArray
+from raysim._clients.datasets.file_array import LazyArray
+from raysim._core.callable_components import Called
+from raysim._core.interfaces import Dataset, Partition
+from raysim._core.plugin import ConfigError, Opaque
+from raysim.data.common.optional_packages import import_optional
 
 _POSITION = "position in raysim"
 _USUAL = {"y_train": "label", "groups": "client"}  # names of columns in data that give them none

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim.core import streams
-from raysim.core.interfaces import Dataset
-from raysim.core.plugin import ConfigError
-from raysim.data.partitions.dealing import class_labels
+from raysim._core import streams
+from raysim._core.interfaces import Dataset
+from raysim._core.plugin import ConfigError
+from raysim.data.partitions.helpers import class_labels
 from raysim.data.partitions.shifted import Shifted
 
 

@@ -9,10 +9,10 @@ import numpy as np
 import torch
 from torch.nn import functional as F
 
-from raysim.core.interfaces import Dataset
-from raysim.core.plugin import ConfigError
+from raysim._clients.datasets.file_array import FileArray
+from raysim._core.interfaces import Dataset
+from raysim._core.plugin import ConfigError
 from raysim.data.partitions.shifted import Shifted
-from raysim.engine.examples.file_array import FileArray
 
 AT_ONCE = 1024  # images
 SMALLEST = 8  # pixels along the side of a square image that is recognised in a flat row

@@ -8,14 +8,14 @@ from typing import Any
 
 import numpy as np
 
-from raysim.core.interfaces import Dataset, Partition
-from raysim.core.plugin import ConfigError, Count
-from raysim.data.partitions.dealing import require_examples
+from raysim._clients.datasets.lazy_permutation import AnyOrder, ComputedOrder
+from raysim._clients.datasets.shared_examples import Sharing
+from raysim._clients.round_plan import Shards
+from raysim._core.interfaces import Dataset, Partition
+from raysim._core.plugin import ConfigError, Count
+from raysim.data.partitions.helpers import require_examples
 from raysim.data.partitions.iid import IID
 from raysim.data.partitions.shifted import shifts_in
-from raysim.engine.examples.computed_order import AnyOrder, ComputedOrder
-from raysim.engine.examples.shared_examples import Sharing
-from raysim.engine.round_plan import Shards
 
 
 @dataclass(frozen=True)

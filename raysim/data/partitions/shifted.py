@@ -9,14 +9,14 @@ from typing import Annotated
 import numpy as np
 from pydantic import BeforeValidator
 
-from raysim.core import streams
-from raysim.core.common.unread import require_arrays
-from raysim.core.interfaces import Dataset, Partition
-from raysim.core.plugin import ConfigError, Count
+from raysim._clients.datasets.evaluation_sets import UNSEEN
+from raysim._clients.datasets.file_array import FileArray
+from raysim._clients.round_plan import Shards
+from raysim._core import streams
+from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.interfaces import Dataset, Partition
+from raysim._core.plugin import ConfigError, Count
 from raysim.data.partitions.partitioner import as_partition
-from raysim.engine.examples.file_array import FileArray
-from raysim.engine.examples.measured_sets import UNSEEN
-from raysim.engine.round_plan import Shards
 
 
 @dataclass(frozen=True)

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim.core.interfaces import Dataset, Partition
-from raysim.core.plugin import Count, NonNegative
-from raysim.data.partitions.dealing import apportion, index_vectors, require_examples, shuffled
-from raysim.engine.round_plan import IndexVectors
+from raysim._clients.round_plan import IndexVectors
+from raysim._core.interfaces import Dataset, Partition
+from raysim._core.plugin import Count, NonNegative
+from raysim.data.partitions.helpers import apportion, index_vectors, require_examples, shuffled
 
 
 @dataclass(frozen=True)

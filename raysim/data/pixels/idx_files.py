@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 
-from raysim import vision
+from raysim._core import torchvision_import
 from raysim.data.pixels import vision_files
 
 _DIGITS = ("zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")
@@ -31,7 +31,9 @@ class MNIST:
             self.targets = _array(labels, axes=1)
             return
         # It downloads, and knows the layout of its earlier versions.
-        theirs = getattr(vision.datasets(), type(self).__name__)(root, train=train, download=download)
+        theirs = getattr(torchvision_import.datasets(), type(self).__name__)(
+            root, train=train, download=download
+        )
         self.data = theirs.data
         self.targets = theirs.targets
 

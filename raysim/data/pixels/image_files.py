@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import numpy as np
 
-from raysim.core.interfaces import DataError
-from raysim.core.machine.cores import cores
+from raysim._core.interfaces import DataError
+from raysim._core.machine.cores import cores
 
 if TYPE_CHECKING:
     from PIL.Image import Image

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from raysim.engine.examples.file_array import AnyArray, FileArray, in_pieces, of_whole
+from raysim._clients.datasets.file_array import AnyArray, FileArray, in_pieces, of_whole
 
 A = TypeVar("A", np.ndarray, FileArray)
 _CHANNELS = (1, 3, 4)  # grey, colour, colour with transparency

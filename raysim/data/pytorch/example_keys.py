@@ -9,7 +9,7 @@ import numpy as np
 import torch
 from torch.utils import data as torch_data
 
-from raysim.data.common.repeated_rows import hash_rows
+from raysim.data.common.duplicate_rows import hash_rows
 
 _NONE = np.empty(0, np.uint64)
 _WHOLE = (torch_data.SequentialSampler, torch_data.RandomSampler)

@@ -9,15 +9,15 @@ from typing import Any
 import numpy as np
 import torch
 
-from raysim.core import streams
-from raysim.core.interfaces import DataError, Input
-from raysim.core.losses import HIDDEN
-from raysim.core.plugin import shown
+from raysim._clients.hardware import global_generators
+from raysim._clients.neural_network.packed_inputs import pack
+from raysim._clients.user_training import generator_seeding
+from raysim._core import streams
+from raysim._core.interfaces import DataError, Input
+from raysim._core.losses import HIDDEN
+from raysim._core.plugin import shown
 from raysim.data.common.convert import NUMBERS, of_tensor
-from raysim.data.pytorch.client_sets import ClientSets, seed_generators
-from raysim.engine.machine import global_generators
-from raysim.engine.own import generators
-from raysim.network.packed_inputs import pack
+from raysim.data.pytorch.client_datasets import ClientSets, seed_generators
 
 INPUT, TARGET = "the input", "the target"  # the spaces distinguish them from names of inputs
 TARGET_KEYS = ("label", "labels", "target", "targets", "y")
@@ -116,7 +116,10 @@ class ItemReader:
     def __init__(self, sets: ClientSets, x: str | tuple[str, ...] | None, y: str | None) -> None:
         self.sets, self._draws = sets, False
         self._has_generators = False
-        self._searched: tuple[Any, generators.Found] = None, {}  # the last data set, and its generators
+        self._searched: tuple[Any, generator_seeding.Found] = (
+            None,
+            {},
+        )  # the last data set, and its generators
         self.random: str | None = None
         """An item that was found to depend on random numbers, for messages."""
         self.unseeded = False
@@ -188,8 +191,8 @@ class ItemReader:
         if not self._has_generators:
             return data[int(index)]
         if self._searched[0] is not data:
-            self._searched = data, generators.found_in(data)
-        with generators.seed_all(self._searched[1], key):
+            self._searched = data, generator_seeding.found_in(data)
+        with generator_seeding.seed_all(self._searched[1], key):
             return data[int(index)]
 
     def _probe(self, positions: Sequence[int]) -> None:

@@ -12,8 +12,8 @@ import torch
 from torch import Tensor
 from torch.utils import data as torch_data
 
-from raysim.engine.machine import global_generators
-from raysim.engine.own.client_loaders import length_of
+from raysim._clients.hardware import global_generators
+from raysim._clients.user_training.client_loaders import length_of
 
 _QUIET = 32  # passes of a random sampler without a new example, after which it has shown all
 _MOST_PASSES = 1024

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim.core.plugin import ConfigError
+from raysim._core.files.tables.columns import Numbers, Texts, WordColumn, as_column, as_words
+from raysim._core.files.tables.rows import Rows
+from raysim._core.plugin import ConfigError
 from raysim.data.tables.fields import Target
-from raysim.files.tables.columns import Numbers, Texts, WordColumn, as_column, as_words
-from raysim.files.tables.rows import Rows
 
 _MAX_CLASSES = 100  # integers in ``Table.y`` are labels by default if no more are different, and repeat
 

@@ -14,23 +14,23 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from raysim.core.interfaces import DataError, Dataset, Input, Loss
-from raysim.core.losses import CrossEntropy, SquaredError, Standardized
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
+from raysim._clients.hardware import memory_estimate
+from raysim._clients.neural_network.packed_inputs import pack
+from raysim._core.files.tables.columns import Numbers, WordColumn
+from raysim._core.files.tables.csv_files import CsvFile
+from raysim._core.files.tables.rows import Rows
+from raysim._core.interfaces import DataError, Dataset, Input, Loss
+from raysim._core.losses import CrossEntropy, SquaredError, Standardized
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
 from raysim.data.common.convert import warn_of_large_targets
-from raysim.data.common.usage import record_usage
+from raysim.data.common.unused_input_warning import record_usage
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Encode, Missing, Standardize
 from raysim.data.tables.prediction_rows import category_numbers, label_type
 from raysim.data.tables.splits import Split
 from raysim.data.tokenizers import Tokenizer, Vocabulary
 from raysim.data.tokens.token_rows import pad_tokens, to_classify
-from raysim.engine.machine import memory
-from raysim.files.tables.columns import Numbers, WordColumn
-from raysim.files.tables.csv_files import CsvFile
-from raysim.files.tables.rows import Rows
-from raysim.network.packed_inputs import pack
 
 _MAX_ONE_HOT = 1000  # categories of a column
 _FEW = 100  # categories that are accepted even if they are more than half as many as rows
@@ -90,7 +90,7 @@ def encode_texts(
     place = lambda i: columns.rows.place(int(row_m[i]), names[0])
     tokens, notes = to_classify(text_n[row_m].tolist(), place, vocabulary, length)
     advice = "Lower Table.length, or use fewer rows."
-    memory.require("The table, as tokens and their mask,", 32.0 * len(tokens) * length, advice)
+    memory_estimate.require("The table, as tokens and their mask,", 32.0 * len(tokens) * length, advice)
     x, inputs = text_rows(tokens, vocabulary, length)
     return EncodedTable(x[:n], x[n:], inputs, (), notes | {"features": [{"column": name} for name in names]})
 
@@ -396,7 +396,7 @@ def _matrix(features: Sequence[_Feature], row_m: np.ndarray) -> np.ndarray:
     """Return features of some rows side by side, [m, width] float32; categories one-hot, unknown ones all zeros."""
     widths = [feature.categories or 1 for feature in features]
     advice = "Leave columns with many categories out of Table.features, or set Table.encode='integers'."
-    memory.require("The table, with one-hot categories,", 4.0 * len(row_m) * sum(widths), advice)
+    memory_estimate.require("The table, with one-hot categories,", 4.0 * len(row_m) * sum(widths), advice)
     x, at = np.zeros((len(row_m), sum(widths)), np.float32), 0
     for feature, width in zip(features, widths, strict=True):
         if feature.categories:

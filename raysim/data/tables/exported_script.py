@@ -14,11 +14,11 @@ from pathlib import Path
 import numpy as np
 from onnxruntime import InferenceSession
 
-from raysim.core.plugin import DataError
+from raysim._core.files.tables.columns import WordColumn
+from raysim._core.files.tables.rows import open_path, without_fields
+from raysim._core.files.tables.sources import Progress
+from raysim._core.plugin import DataError
 from raysim.data.tables import prediction_rows
-from raysim.files.tables.columns import WordColumn
-from raysim.files.tables.rows import open_path, without_fields
-from raysim.files.tables.sources import Progress
 
 UNKNOWN = "\ufffd unknown"
 

@@ -9,9 +9,9 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field, InstanceOf
 
-from raysim.core.plugin import Opaque, Plugin
-from raysim.files.file_paths import Located, PathText, as_text
-from raysim.files.tables.endings import BY_CONTENT, PARQUET as PARQUET, TABLES
+from raysim._core.files.file_paths import Located, PathText, as_text
+from raysim._core.files.tables.extensions import BY_CONTENT, PARQUET as PARQUET, TABLES
+from raysim._core.plugin import Opaque, Plugin
 
 Encode = Literal["one-hot", "integers"]
 Missing = Literal["refuse", "drop", "mean", "median"]

@@ -8,11 +8,11 @@ from pathlib import PurePath
 
 import numpy as np
 
-from raysim.files.tables.columns import WordColumn
-from raysim.files.tables.endings import BY_CONTENT, TABLES
-from raysim.files.tables.names import position_of, tidy
-from raysim.files.tables.rows import Rows
-from raysim.files.tables.sources import FrameSource, Source
+from raysim._core.files.tables.columns import WordColumn
+from raysim._core.files.tables.extensions import BY_CONTENT, TABLES
+from raysim._core.files.tables.name_matching import position_of, tidy
+from raysim._core.files.tables.rows import Rows
+from raysim._core.files.tables.sources import FrameSource, Source
 
 FILE = "file"
 """The value of ``Table.clients`` that stands for the files."""

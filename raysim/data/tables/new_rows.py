@@ -13,21 +13,21 @@ import pyarrow as pa
 import torch
 from torch import Tensor, nn
 
-from raysim.core.interfaces import Input
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
+from raysim._clients.neural_network.checks.errors import tensors_in
+from raysim._clients.neural_network.classifier_outputs import Scores, find_scores, watch_last_layer
+from raysim._clients.neural_network.packed_inputs import arguments, unpack
+from raysim._core.files.tables.columns import Texts, as_texts
+from raysim._core.files.tables.rows import without_fields
+from raysim._core.files.tables.sources import Progress
+from raysim._core.interfaces import Input
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
 from raysim.data.tables import prediction_rows
 from raysim.data.tables.encoding import encode_new, text_rows, vocabulary_of
 from raysim.data.tables.fields import DataFrame
 from raysim.data.tables.rows import open_sources
 from raysim.data.tokenizers import Vocabulary
 from raysim.data.tokens.token_rows import to_classify
-from raysim.files.tables.columns import Texts, as_texts
-from raysim.files.tables.rows import without_fields
-from raysim.files.tables.sources import Progress
-from raysim.network.checks.errors import tensors_in
-from raysim.network.packed_inputs import arguments, unpack
-from raysim.network.scores import Scores, find_scores, watch_last_layer
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table

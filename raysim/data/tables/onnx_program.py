@@ -10,12 +10,12 @@ import numpy as np
 import onnx
 from onnx import TensorProto, compose, helper, numpy_helper
 
+from raysim._clients.neural_network.classifier_outputs import Scores
+from raysim._core.files.tables.number_parsing import integer
+from raysim._core.files.tables.text_tables import MISSING
 from raysim.data.tables.new_rows import complete
 from raysim.data.tables.prediction_rows import free_name, predicted_name
 from raysim.data.tables.script_copy import write_script
-from raysim.files.tables.numerals import integer
-from raysim.files.tables.text_tables import MISSING
-from raysim.network.scores import Scores
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table

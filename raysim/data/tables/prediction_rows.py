@@ -17,16 +17,16 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 
-from raysim.core.plugin import DataError
-from raysim.core.warning_categories import DataWarning
-from raysim.files.tables.columns import Numbers, WordColumn, as_column, as_words, not_a_number
-from raysim.files.tables.dialect import CsvFormat
-from raysim.files.tables.names import position_of, tidy
-from raysim.files.tables.numerals import integer, is_number
-from raysim.files.tables.rows import Rows, names_in
-from raysim.files.tables.sources import FrameSource, Source
-from raysim.files.tables.text_tables import MISSING
-from raysim.files.tables.writing import marked_columns, write_csv
+from raysim._core.files.tables.columns import Numbers, WordColumn, as_column, as_words, not_a_number
+from raysim._core.files.tables.csv_writer import marked_columns, write_csv
+from raysim._core.files.tables.dialect import CsvFormat
+from raysim._core.files.tables.name_matching import position_of, tidy
+from raysim._core.files.tables.number_parsing import integer, is_number
+from raysim._core.files.tables.rows import Rows, names_in
+from raysim._core.files.tables.sources import FrameSource, Source
+from raysim._core.files.tables.text_tables import MISSING
+from raysim._core.plugin import DataError
+from raysim._core.warning_categories import DataWarning
 
 Notes = Mapping[str, Any]
 

@@ -16,11 +16,11 @@ import pandas as pd
 import torch
 from torch import nn
 
-from raysim.core.plugin import ConfigError
+from raysim._clients.neural_network.export_check import CLOSE, agree, explained, onnx_reader
+from raysim._core.files.tables.dialect import CsvFormat
+from raysim._core.plugin import ConfigError
 from raysim.data.tables import new_rows
 from raysim.data.tables.prediction_rows import predicted_name
-from raysim.files.tables.dialect import CsvFormat
-from raysim.network.read_back import CLOSE, agree, explained, onnx_reader
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from raysim.core.interfaces import DataError
+from raysim._core.files.file_paths import existing_files
+from raysim._core.files.tables.dialect import CsvFormat
+from raysim._core.files.tables.libsvm_files import share_features
+from raysim._core.files.tables.name_matching import position_of, tidy
+from raysim._core.files.tables.rows import Rows as Rows, open_path
+from raysim._core.files.tables.sources import FrameSource, Progress, Source
+from raysim._core.interfaces import DataError
 from raysim.data.tables.fields import DataFrame, TestFile
-from raysim.files.file_paths import existing_files
-from raysim.files.tables.dialect import CsvFormat
-from raysim.files.tables.libsvm_files import share_features
-from raysim.files.tables.names import position_of, tidy
-from raysim.files.tables.rows import Rows as Rows, open_path
-from raysim.files.tables.sources import FrameSource, Progress, Source
 
 _ADVICE = "Give a .csv, .xlsx, .jsonl or .parquet file, or a pattern such as 'sales/*.parquet'."
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from raysim.core import warning_categories
-from raysim.files import tables
+from raysim._core import warning_categories
+from raysim._core.files import tables
 
 _PACKAGE = "table_reader"
 _ERRORS = '''"""The error of this package."""
@@ -44,5 +44,5 @@ def write_script(folder: Path, notes: Mapping[str, Any]) -> None:
 
 def _standalone(file: Path) -> str:
     """Return a module's source, with imports from the copy in place of those from raysim."""
-    text = file.read_text(encoding="utf-8").replace("from raysim.core.plugin", f"from {_PACKAGE}.errors")
-    return re.sub(r"from raysim\.(files\.tables|data\.tables|core)", f"from {_PACKAGE}", text)
+    text = file.read_text(encoding="utf-8").replace("from raysim._core.plugin", f"from {_PACKAGE}.errors")
+    return re.sub(r"from raysim\.(_core\.files\.tables|data\.tables|_core)", f"from {_PACKAGE}", text)

@@ -8,15 +8,15 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raysim.core.interfaces import DataError
-from raysim.core.warning_categories import DataWarning
+from raysim._core.files.tables.columns import Numbers, WordColumn, as_column
+from raysim._core.files.tables.name_matching import TOTAL
+from raysim._core.files.tables.rows import Rows
+from raysim._core.interfaces import DataError
+from raysim._core.warning_categories import DataWarning
 from raysim.data.common.examples import draw_test_examples, keep_every_label
-from raysim.data.common.usage import LeftOut
+from raysim.data.common.unused_input_warning import LeftOut
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Missing
-from raysim.files.tables.columns import Numbers, WordColumn, as_column
-from raysim.files.tables.names import TOTAL
-from raysim.files.tables.rows import Rows
 
 _MIN_ROWS = 5  # for a row of totals: the last of fewer rows may be the sum of the others by chance
 

@@ -12,12 +12,16 @@ from typing import TYPE_CHECKING, ClassVar, Literal
 
 import numpy as np
 
-from raysim.core.interfaces import Data, DataError, Dataset
-from raysim.core.plugin import ConfigError, Count
-from raysim.core.warning_categories import DataWarning
-from raysim.data.common.owners import value_of_owners
+from raysim._core.files.file_paths import matching_paths
+from raysim._core.files.folder_names import expanded
+from raysim._core.files.tables.extensions import EXCEL
+from raysim._core.files.tables.name_matching import position_of
+from raysim._core.interfaces import Data, DataError, Dataset
+from raysim._core.plugin import ConfigError, Count
+from raysim._core.warning_categories import DataWarning
+from raysim.data.common.client_attributes import value_of_owners
 from raysim.data.common.spelling import warn_of_letter_case
-from raysim.data.common.usage import LeftOut, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, record_usage
 from raysim.data.image_folder import files_below
 from raysim.data.tables.fields import (
     DataFrame,
@@ -30,15 +34,11 @@ from raysim.data.tables.fields import (
     TestFile,
 )
 from raysim.data.tokenizers import AnyTokenizer
-from raysim.files.file_paths import matching_paths
-from raysim.files.folder_names import expanded
-from raysim.files.tables.endings import EXCEL
-from raysim.files.tables.names import position_of
 
 if TYPE_CHECKING:
+    from raysim._core.files.tables.dialect import CsvFormat
+    from raysim._core.files.tables.sources import Source as RowSource
     from raysim.data.tables.columns import Columns
-    from raysim.files.tables.dialect import CsvFormat
-    from raysim.files.tables.sources import Source as RowSource
 
 
 @dataclass(frozen=True)
@@ -222,11 +222,11 @@ class Table(Data):
 
     def by_owner(self, column: str) -> dict[str, str]:
         """See ``Data``."""
+        from raysim._core.files.tables.columns import as_words
+        from raysim._core.files.tables.rows import Rows
+        from raysim._core.files.tables.sources import Progress
         from raysim.data.tables.file_clients import clients_by_file, means_files
         from raysim.data.tables.rows import open_sources
-        from raysim.files.tables.columns import as_words
-        from raysim.files.tables.rows import Rows
-        from raysim.files.tables.sources import Progress
 
         if self.clients is None:
             raise ConfigError("the rows have no clients. Set Table.clients to the column that names them.")
@@ -242,7 +242,7 @@ class Table(Data):
         return value_of_owners(owners.code_n, owners.words, values.code_n, values.words, place)
 
     def _form(self) -> CsvFormat:
-        from raysim.files.tables.dialect import CsvFormat
+        from raysim._core.files.tables.dialect import CsvFormat
 
         empty_rows = self.missing == "drop"
         return CsvFormat(
@@ -289,10 +289,10 @@ class Table(Data):
 
     def _read(self, checks_files: bool) -> tuple[Columns, dict[str, str]]:
         """Return the columns of the files that are used, and why each other file of the pattern does not train."""
+        from raysim._core.files.tables.sources import Progress
         from raysim.data.tables.file_clients import means_files
         from raysim.data.tables.rows import open_sources
         from raysim.data.tables.training_files import POOLED, unfit_files
-        from raysim.files.tables.sources import Progress
 
         form = self._form()
         progress = Progress()
@@ -312,11 +312,11 @@ class Table(Data):
 
     def _columns(self, sources: list[RowSource], tests: list[RowSource]) -> Columns:
         """Read the columns that are needed."""
+        from raysim._core.files.tables.columns import WordColumn, as_column, as_texts, as_words
+        from raysim._core.files.tables.rows import Rows
         from raysim.data.tables.columns import Columns, as_target
         from raysim.data.tables.file_clients import clients_by_file, means_files
         from raysim.data.tables.rows import default_features
-        from raysim.files.tables.columns import WordColumn, as_column, as_texts, as_words
-        from raysim.files.tables.rows import Rows
 
         self._check_test(sources, tests)
         by_file = means_files(self.clients, sources[0])

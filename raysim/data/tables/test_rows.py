@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pandas as pd
 
-from raysim.core.interfaces import DataError, Dataset
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
+from raysim._core.files.tables.columns import Numbers, Texts, WordColumn, as_column, as_texts, as_words
+from raysim._core.files.tables.rows import Rows, without_fields
+from raysim._core.files.tables.sources import Progress
+from raysim._core.interfaces import DataError, Dataset
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
+from raysim._exchange.evaluation.class_names import class_numbers, has_classes
 from raysim.data.tables import prediction_rows
 from raysim.data.tables.encoding import encode_new, vocabulary_of
 from raysim.data.tables.fields import DataFrame
 from raysim.data.tables.new_rows import complete
 from raysim.data.tables.rows import open_sources
 from raysim.data.tokens.token_rows import pad_tokens, to_classify
-from raysim.evaluation.class_names import class_numbers, has_classes
-from raysim.files.tables.columns import Numbers, Texts, WordColumn, as_column, as_texts, as_words
-from raysim.files.tables.rows import Rows, without_fields
-from raysim.files.tables.sources import Progress
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table

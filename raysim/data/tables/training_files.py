@@ -8,10 +8,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raysim.data.common.repeated_rows import find_pooled, hash_rows
+from raysim._core.files.tables.columns import Numbers
+from raysim._core.files.tables.name_matching import PART_WORDS, Part, words_in
+from raysim.data.common.duplicate_rows import find_pooled, hash_rows
 from raysim.data.tables.columns import Columns
-from raysim.files.tables.columns import Numbers
-from raysim.files.tables.names import PART_WORDS, Part, words_in
 
 POOLED, EMPTY = "it holds the same rows as the other files", "it has a header, but no rows"
 _HELD: dict[str, Part] = {word: part for part in ("test", "validation") for word in PART_WORDS[part]}

@@ -1,6 +1,6 @@
 """Tokenizers convert texts to tokens. To add one, write a file here and add its name below."""
 
-from raysim.core.common.name_hints import add_hints
+from raysim._core.common.name_hints import add_hints
 from raysim.data.tokenizers.pieces import Characters, Words
 from raysim.data.tokenizers.pretrained import AnyTokenizer, Pretrained
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import numpy as np
 from pydantic import Field
 
-from raysim.core.plugin import ConfigError
+from raysim._core.plugin import ConfigError
 from raysim.data.tokenizers import portable
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain
 

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from raysim.core.interfaces import DataError
-from raysim.core.warning_categories import DataWarning
-from raysim.data.common.extras import import_optional
+from raysim._core.interfaces import DataError
+from raysim._core.warning_categories import DataWarning
+from raysim.data.common.optional_packages import import_optional
 from raysim.data.tokenizers.pretrained import tokenise_texts
 
 TRIED = ("A first text.", ' Then "Another", it\'s longer:  12345 cafés!\n\n\tIt ends 日本語 🙂 so\n')

@@ -11,13 +11,13 @@ from typing import Annotated, Any, ClassVar
 import numpy as np
 from pydantic import BeforeValidator
 
-from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError, Opaque, shown
-from raysim.data.common.extras import import_optional, require_one
+from raysim._core.files.file_paths import PathText
+from raysim._core.files.folder_names import expanded
+from raysim._core.files.text_files import decode_text
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError, Opaque, shown
+from raysim.data.common.optional_packages import import_optional, require_one
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
-from raysim.files.file_paths import PathText
-from raysim.files.folder_names import expanded
-from raysim.files.text_files import decode_text
 
 _AT_ONCE = 4096  # texts; the tokenizer's records of a text take far more memory than its tokens
 

@@ -7,7 +7,7 @@ from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 
-from raysim.core.plugin import Plugin
+from raysim._core.plugin import Plugin
 
 
 class Vocabulary(NamedTuple):

@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from raysim.data.common.extras import import_optional
+from raysim.data.common.optional_packages import import_optional
 from raysim.data.tokenizers import portable
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain
 

@@ -14,14 +14,14 @@ from typing import IO, Any, Literal, NamedTuple
 
 import pyarrow as pa
 
-from raysim.core.interfaces import DataError
-from raysim.core.warning_categories import DataWarning
-from raysim.files import text_files
-from raysim.files.file_paths import existing_files
-from raysim.files.tables.decoding import UNDECODED, UNREADABLE, decompress_stream
-from raysim.files.tables.endings import COMPRESSED, JSON_LINES, PARQUET
-from raysim.files.tables.formats import format_in
-from raysim.files.tables.structure import structure_of
+from raysim._core.files import text_files
+from raysim._core.files.file_paths import existing_files
+from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, decompress_stream
+from raysim._core.files.tables.extensions import COMPRESSED, JSON_LINES, PARQUET
+from raysim._core.files.tables.formats import format_in
+from raysim._core.files.tables.structure_detection import structure_of
+from raysim._core.interfaces import DataError
+from raysim._core.warning_categories import DataWarning
 
 Kind = Literal["text", "JSON Lines", "Parquet"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raysim.core.interfaces import DataError
+from raysim._core.interfaces import DataError
 from raysim.data.tokenizers import Pretrained, portable
 from raysim.data.tokenizers.pieces import SPECIAL
 from raysim.data.tokenizers.pretrained import tokenise_texts

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from raysim.data.common.spelling import unify_spelling
-from raysim.data.common.usage import LITTLE
+from raysim.data.common.unused_input_warning import LITTLE
 
 # A line such as "First Citizen:", with the white space of the empty line before it
 _SPEAKER = re.compile(r"^(?:\A|[^\S\n]*\n)([^\n:]{1,40}):[^\S\n]*\n", re.MULTILINE)

@@ -6,7 +6,7 @@ import re
 import warnings
 from pathlib import Path
 
-from raysim.core.warning_categories import DataWarning
+from raysim._core.warning_categories import DataWarning
 
 _BINARY = {  # by their first bytes
     rb"\x89HDF\r\n": "HDF5",
@@ -24,7 +24,10 @@ _BINARY = {  # by their first bytes
 
 def of_text(file: Path) -> str:
     """Return what a file of text holds and how to read that; "" for prose."""
-    from raysim.files.tables.structure import NO_TABLES, structure_of  # imports pyarrow, which takes a while
+    from raysim._core.files.tables.structure_detection import (  # imports pyarrow, which takes a while
+        NO_TABLES,
+        structure_of,
+    )
 
     structure = structure_of(file)
     if structure is None:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import numpy as np
 
-from raysim.core.interfaces import DataError
+from raysim._core.interfaces import DataError
 from raysim.data.tokens import structured
 from raysim.data.tokens.token_indices import recorded_type
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import numpy as np
 from pydantic import TypeAdapter
 
-from raysim.core.interfaces import DataError
+from raysim._core.interfaces import DataError
 
 RECORD, TOKENIZER = "raysim_tokens.json", "tokenizer"
 _HEADER = 128  # bytes before the tokens: NumPy pads the header of an array with one axis to this size

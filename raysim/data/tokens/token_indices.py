@@ -9,9 +9,9 @@ from pathlib import Path
 
 import numpy as np
 
-from raysim.core.interfaces import DataError
-from raysim.core.warning_categories import DataWarning
-from raysim.files.suffixes import add_suffix
+from raysim._core.files.suffixes import add_suffix
+from raysim._core.interfaces import DataError
+from raysim._core.warning_categories import DataWarning
 
 _HEAD = struct.Struct("<9sQBQQ")  # of Megatron's index: mark, version, type, sequences, documents
 _TYPES = {1: "u1", 2: "i1", 3: "<i2", 4: "<i4", 5: "<i8", 6: "<f8", 7: "<f4", 8: "<u2"}

@@ -9,12 +9,12 @@ from typing import Any
 
 import numpy as np
 
-from raysim.core.interfaces import DataError, Dataset, Input
-from raysim.core.warning_categories import DataWarning
+from raysim._clients.neural_network.packed_inputs import pack
+from raysim._core.interfaces import DataError, Dataset, Input
+from raysim._core.warning_categories import DataWarning
 from raysim.data.common.examples import RawExamples, make_dataset
-from raysim.data.common.usage import LeftOut, record_usage
+from raysim.data.common.unused_input_warning import LeftOut, record_usage
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
-from raysim.network.packed_inputs import pack
 
 _UNREAD = 0.1  # share of unknown tokens from which a pretrained tokenizer does not suit the texts
 

@@ -18,16 +18,16 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError
-from raysim.core.warning_categories import DataWarning
-from raysim.data.common.usage import held_out
+from raysim._core.files.atomic_writes import staged_folder
+from raysim._core.files.locks import lock_file
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import DataWarning
+from raysim.data.common.unused_input_warning import held_out
 from raysim.data.tokenizers import Pretrained, portable
 from raysim.data.tokenizers.pretrained import size_of, tokenise_texts, tokenizer_from
 from raysim.data.tokens import documents
 from raysim.data.tokens.token_folder import TOKENIZER, Record
-from raysim.files.locks import lock_file
-from raysim.files.staging import staged_folder
 
 USUAL = "openai-community/gpt2"
 SHARD = 100_000_000  # tokens

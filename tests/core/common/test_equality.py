@@ -3,7 +3,7 @@
 import dataclasses
 
 import raysim as rs
-from raysim.core.common.equality import same
+from raysim._core.common.equality import same
 
 
 def test_classes_with_equal_defaults_differ():

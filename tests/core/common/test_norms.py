@@ -5,7 +5,7 @@ import math
 import pytest
 import torch
 
-from raysim.core.common.norms import directions, norms, rescaled
+from raysim._core.common.norms import directions, norms, rescaled
 from tests.aggregators.rows import rows
 
 

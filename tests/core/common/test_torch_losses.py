@@ -8,8 +8,8 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.core.losses import OwnLoss
-from tests.experiments import digits
+from raysim._core.losses import OwnLoss
+from tests.support.experiments import digits
 
 SCORES = torch.tensor([[2.0, -1.0], [0.3, 0.2], [-1.0, 0.4]])
 LABELS = torch.tensor([0, 1, 1])

@@ -10,7 +10,7 @@ import torch
 from numpy.lib.recfunctions import structured_to_unstructured
 
 import raysim as rs
-from raysim.core.plugin import ConfigError
+from raysim._core.plugin import ConfigError
 from raysim.data import Arrays
 from raysim.data.common.convert import as_numbers
 

@@ -8,7 +8,7 @@ import pytest
 import raysim as rs
 from raysim.data.common import loading
 from raysim.data.common.loading import check_dataset
-from tests.experiments import arrays
+from tests.support.experiments import arrays
 
 
 @pytest.mark.parametrize("shape", [(3,), (1, 5, 7), (2, 40, 33)])

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from raysim.core.interfaces import DataError
+from raysim._core.interfaces import DataError
 from raysim.data import ImageFolder
 
 INK = np.zeros((16, 24), bool)

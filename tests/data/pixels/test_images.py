@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from raysim.core import streams
+from raysim._core import streams
 from raysim.data.pixels.images import channels_first, from_bytes
 
 

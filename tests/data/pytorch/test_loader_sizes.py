@@ -11,10 +11,10 @@ import torch
 from torch.utils import data as td
 
 import raysim as rs
+from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
+from raysim._experiment.storage import manifest
 from raysim.data import Loaders
-from raysim.data.pytorch import given_loaders, loader_sizes
-from raysim.engine.examples.measured_sets import CLIENTS_TEST
-from raysim.stored import manifest
+from raysim.data.pytorch import loader_sizes, user_loaders
 from tests.data.test_loaders import ROWS, SETS, SIZES, WHOLE, X, experiment, of_client, opened, train
 
 pytestmark = pytest.mark.filterwarnings("ignore:The run has no test loss")
@@ -140,7 +140,7 @@ def test_a_run_with_the_earlier_weights_resumes_with_a_warning(tmp_path, monkeyp
     with monkeypatch.context() as earlier:
         earlier.setattr(manifest, "FORMAT", 5)
         earlier.setattr(
-            given_loaders, "size_of", lambda each: loader_sizes.LoaderSize(loader_sizes.stated_length(each))
+            user_loaders, "size_of", lambda each: loader_sizes.LoaderSize(loader_sizes.stated_length(each))
         )
         sim.replaced(rounds=1).run(tmp_path)
     with pytest.warns(UserWarning, match="numbers of examples in loaders"):

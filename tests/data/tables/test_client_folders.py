@@ -11,12 +11,12 @@ import pytest
 import torch
 
 import raysim as rs
+from raysim._core.files.tables.name_matching import natural_order
+from raysim._experiment.experiment_file import read_file
+from raysim._experiment.storage import provenance
+from raysim._tools.new_experiment.proposing import propose
 from raysim.data.partitions import groups
 from raysim.data.tables.tabular_data import load_every_file
-from raysim.experiment_file import read_file
-from raysim.files.tables.names import natural_order
-from raysim.proposal.proposing import propose
-from raysim.stored import origin
 
 _RNG = np.random.default_rng(0)
 WHOLE = pd.DataFrame(_RNG.normal(size=(720, 3))).add_prefix("x").assign(label=_RNG.choice(["no", "yes"], 720))
@@ -219,13 +219,13 @@ def test_an_order_that_the_user_gives_stays_with_a_warning():
 
 @contextlib.contextmanager
 def as_release_6():
-    origin_of = origin.origin_of
+    origin_of = provenance.origin_of
     with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings():
         warnings.simplefilter("ignore")
         patch.setattr(groups, "places_by_name", lambda data: None)
         patch.setattr(rs.data.Table, "load", load_every_file)
         patch.setattr(
-            origin,
+            provenance,
             "origin_of",
             lambda *a, **k: {n: v for n, v in origin_of(*a, **k).items() if n != "format"},
         )

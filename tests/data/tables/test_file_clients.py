@@ -5,8 +5,8 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim.experiment_file import read_file
-from raysim.proposal.proposing import propose
+from raysim._experiment.experiment_file import read_file
+from raysim._tools.new_experiment.proposing import propose
 
 SIZES = [40, 60, 100]
 WARDS = ["north", "south", "west"]

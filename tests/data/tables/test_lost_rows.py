@@ -7,8 +7,8 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from tests.advice.cases import experiment
-from tests.proposal.test_proposing import proposed
+from tests.system.advice.cases import experiment
+from tests.tools.new_experiment.test_proposing import proposed
 
 
 def patients(seed=0, **gaps):

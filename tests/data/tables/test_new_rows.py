@@ -10,9 +10,9 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.network.packed_inputs import unpack
-from tests.commands import call
+from raysim._clients.neural_network.packed_inputs import unpack
 from tests.data.tables.sales_data import sales, simulation
+from tests.support.commands import call
 
 EUROPEAN = {"sep": ";", "decimal": ","}
 

@@ -9,10 +9,10 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim.files.tables import sources
-from tests.commands import call
+from raysim._core.files.tables import sources
 from tests.data.tables.sales_data import sales, simulation
-from tests.experiments import same, stop_after
+from tests.support.commands import call
+from tests.support.experiments import same, stop_after
 
 YAML = """
 data: {name: Table, path: "sales/*.csv", y: churned, clients: store}

@@ -4,9 +4,9 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from raysim.core.interfaces import Dataset
-from raysim.core.losses import CrossEntropy, SquaredError
-from raysim.report.figures.client_figures import (
+from raysim._core.interfaces import Dataset
+from raysim._core.losses import CrossEntropy, SquaredError
+from raysim._report.figures.client_figures import (
     draw_client_metrics,
     draw_devices,
     draw_partition,

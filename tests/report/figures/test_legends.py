@@ -8,8 +8,8 @@ import pytest
 from matplotlib import rc_context
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 
-from raysim.report.plots import curves, fit_width
-from raysim.study import colours, summary
+from raysim._jobs.study import colours, curves_and_heat_maps
+from raysim._report.plots import curves, fit_width
 
 
 def run(i, rows):
@@ -33,7 +33,7 @@ def test_entries_differ_and_fit_and_the_panel_keeps_its_size(number, rows, study
     runs = {f"lr=0.{i}, steps=4": run(i, rows) for i in range(number)}
     with rc_context({"font.size": 8}):
         if study:
-            figure = summary.figure(
+            figure = curves_and_heat_maps.figure(
                 {name: [table, table] for name, table in runs.items()}, [("loss", "round")]
             )
         else:

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from raysim import topologies as T
-from raysim.report.figures.topology import draw_topology, edges_of
+from raysim._report.figures.topology import draw_topology, edges_of
 from tests.report.drawn import drawn
 
 

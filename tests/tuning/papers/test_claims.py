@@ -7,7 +7,7 @@ import pytest
 from scipy import stats
 
 from tuning.papers import Claim, final, reached, slope
-from tuning.papers.better_tuning import GAIN, Gain
+from tuning.papers.tuning_uncertainty import GAIN, Gain
 
 
 def run(*losses):

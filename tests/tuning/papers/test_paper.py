@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from tests.commands import call
-from tests.experiments import digits
+from tests.support.commands import call
+from tests.support.experiments import digits
 from tuning.papers import Claim, Paper, Size, final, paper_files, results_page
-from tuning.run_cache import RunCache
+from tuning.storage.run_cache import RunCache
 
 FILE = '''"""Steps of 0.1 learn faster than steps of 0.001.
 
@@ -20,7 +20,7 @@ Nobody, 2026.
 Result: Nobody is surprised.
 """
 
-from tests.experiments import digits
+from tests.support.experiments import digits
 import raysim as rs
 from tuning.papers import Claim, Paper, final
 

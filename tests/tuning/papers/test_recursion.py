@@ -5,8 +5,8 @@ import runpy
 import numpy as np
 import pytest
 
-from tests.docs import ROOT
-from tuning.regimes.fits import fit
+from tests.system.docs import ROOT
+from tuning.regimes.critical_size_fits import fit
 
 Recursion = runpy.run_path(str(ROOT / "examples/papers/studies/recursion.py"))["Recursion"]
 

@@ -8,12 +8,12 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim.report.view import View
-from tests.commands import call
+from raysim._report.plot_options import View
+from tests.support.commands import call
 from tests.tuning.parts import LR
 from tuning.papers import Claim, Paper, Size, StudyFile, final, panels, paper_files, reached
-from tuning.papers.better_tuning import GAIN, gain_of
-from tuning.run_cache import RunCache
+from tuning.papers.tuning_uncertainty import GAIN, gain_of
+from tuning.storage.run_cache import RunCache
 
 EXPERIMENT = """
 data: {name: CIFAR10, download: true}

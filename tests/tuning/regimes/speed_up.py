@@ -14,12 +14,12 @@ from unittest import mock
 import pandas as pd
 
 import raysim as rs
-from raysim.planning.virtual_clock import VirtualRunner
-from raysim.runtime.jobs import searches
-from raysim.runtime.processes import Hardware
-from tests.docs.samples import write_play
-from tuning.population import population
-from tuning.population.population import run_group
+from raysim._jobs import searches
+from raysim._jobs.hardware_description import Hardware
+from raysim._tools.planning.virtual_clock import VirtualRunner
+from tests.system.docs.samples import write_play
+from tuning.vectorised import run_together
+from tuning.vectorised.run_together import run_group
 
 EXAMPLE = Path(__file__).parents[3] / "examples/regimes/regimes_width.yaml"
 WIDE = "regimes.at_once=6"
@@ -64,7 +64,7 @@ def time_search(probe, workers, seconds_of_stack, folder=None):
         return runners[0]
 
     with (
-        mock.patch.object(population, "run_group", train),
+        mock.patch.object(run_together, "run_group", train),
         mock.patch.object(searches, "PoolRunner", create_runner),
         mock.patch.object(searches, "choose_hardware", lambda job: Hardware(most=min(workers, job.runs))),
     ):

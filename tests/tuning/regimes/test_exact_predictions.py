@@ -15,9 +15,9 @@ from scipy import optimize
 import raysim as rs
 from tests.tuning.parts import tiny
 from tests.tuning.search.exact import LR, MOMENTUM, SECONDARY, _least_squares
-from tuning.population import population
 from tuning.regimes import probe as probes
 from tuning.regimes.setting_laws import Setting
+from tuning.vectorised import run_together
 
 METHODS = {
     "SGD": (rs.optimizers.SGD(0.1), {"lr": (0.1, 4)}),
@@ -55,7 +55,7 @@ def made_up(experiment):
 
 @pytest.fixture(autouse=True)
 def without_training(monkeypatch):
-    monkeypatch.setattr(population, "run_group", lambda experiments, *_: list(map(made_up, experiments)))
+    monkeypatch.setattr(run_together, "run_group", lambda experiments, *_: list(map(made_up, experiments)))
     monkeypatch.setattr(probes, "theory", lambda *_: None)  # of the digits, which only stand in
 
 

@@ -11,12 +11,12 @@ import torch
 from scipy import optimize
 
 import raysim as rs
-from tests.commands import call
+from tests.support.commands import call
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import LR, refused, tiny
-from tuning.population import population
-from tuning.regimes import Regimes, advice, fits
-from tuning.regimes.laws import fit_law
+from tuning.regimes import Regimes, advice, critical_size_fits
+from tuning.regimes.scaling_laws import fit_law
+from tuning.vectorised import run_together
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 
@@ -130,7 +130,7 @@ def test_intervals_cover_the_truth(monkeypatch, real):
     searches, least = (4, 3) if real else (20, 17)  # a real search takes about a minute
     if not real:
         monkeypatch.setattr(
-            population, "run_group", lambda simulations, *_: list(map(plain_sgd, simulations))
+            run_together, "run_group", lambda simulations, *_: list(map(plain_sgd, simulations))
         )
         monkeypatch.setattr(
             rs.data.GaussianRegression, "load", functools.cache(rs.data.GaussianRegression.load)
@@ -201,7 +201,7 @@ def test_a_slow_starter_is_taken_up_again_if_the_leaders_stall(monkeypatch):
             {"round": rounds, "loss": loss, "val_loss": loss, "client_updates": rounds, "bits_up": 1}
         )
 
-    monkeypatch.setattr(population, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
     block = {"over": {LR: [0.01, 0.1, 0.3]}, "target": 0.5, "max_rounds": 70, "seeds": 1, "noise": False}
     assert list(rs.tuning.regimes(tiny(), values=[2, 4], **block).table()["rounds"]) == [60, 60]
 
@@ -209,7 +209,7 @@ def test_a_slow_starter_is_taken_up_again_if_the_leaders_stall(monkeypatch):
 @pytest.mark.parametrize(("costs", "use"), [([100, 60, 50, 32, 30], 16), ([100, 60, 52, 42, 40], 4)])
 def test_advice_agrees_with_the_measured_steps(costs, use):
     values = [2, 4, 8, 16, 32]
-    fit = fits.fit(values, [1 + 5 / m for m in values], 1)  # by which 8 is the last that pays
+    fit = critical_size_fits.fit(values, [1 + 5 / m for m in values], 1)  # by which 8 is the last that pays
     assert advice._value_to_use(fit, dict(zip(values, costs, strict=True))) == use
 
 
@@ -275,7 +275,7 @@ def test_a_law_is_found_in_losses_that_differ_by_a_hundredth(monkeypatch):
         loss = 3 + 0.01 * math.log(s.local.optimizer.lr / (0.3 / s.cohort)) ** 2
         return pd.DataFrame({"round": [0, 1], "loss": [9, loss], "client_updates": [0, 1], "bits_up": [0, 1]})
 
-    monkeypatch.setattr(population, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
     block = f"regimes.over=[{LR}]", "regimes.target=null", "regimes.budget={rounds: 1}", "regimes.law=power"
     probe = Regimes.from_yaml(EXPERIMENT, with_overrides(*block)).run()
     assert probe.predict(128).local.optimizer.lr == pytest.approx(0.3 / 128, rel=0.25)
@@ -290,7 +290,7 @@ def test_the_nearest_trial_is_tested_if_only_the_validation_examples_miss_the_ta
             {"round": rounds, "loss": loss, "val_loss": held, "client_updates": rounds, "bits_up": 1}
         )
 
-    monkeypatch.setattr(population, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    monkeypatch.setattr(run_together, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
     block = {"over": {LR: [0.01, 0.1]}, "target": 0.5, "max_rounds": 18, "seeds": 1, "noise": False}
     probe = rs.tuning.regimes(tiny(), values=[2, 4], **block)
     assert list(probe.table()["rounds"]) == pytest.approx([15, 15])
@@ -317,7 +317,7 @@ def test_a_search_on_a_grid_predicts_when_it_is_asked(monkeypatch):
 def test_the_three_regimes_and_their_borders(monkeypatch):
     laws(monkeypatch, lambda s: 30 * (1 + 8 / s.local.batch_size))
     probe = Regimes.from_yaml(EXPERIMENT).run()
-    assert fits.borders(probe.findings["law"].fit, 1, 64) == pytest.approx((2, 32), rel=0.02)
+    assert critical_size_fits.borders(probe.findings["law"].fit, 1, 64) == pytest.approx((2, 32), rel=0.02)
     lines = probe.text().splitlines()
     assert [line.split(": ")[1] for line in lines[1:4]] == [
         "up to batch 2",

@@ -8,14 +8,14 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from raysim.cli.tuning import regimes as command
-from raysim.stored import owner
-from raysim.study.study import Study
-from tests.experiments import digits
+from raysim._experiment.storage import folder_lock
+from raysim._jobs.study.study import Study
+from raysim._tools.cli.tuning import regimes as command
+from tests.support.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import refused
-from tuning.population import population
 from tuning.regimes import Regimes, regimes
+from tuning.vectorised import run_together
 
 FEW = "regimes.values=[1,4,16]"
 
@@ -196,7 +196,7 @@ def test_another_probe_in_that_folder_takes_its_place_and_a_cut_off_one_does_not
     probe(folder, fresh=True)
     assert left(folder).keys() == before.keys()
     with monkeypatch.context() as patch:
-        patch.setattr(population, "run_group", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))
+        patch.setattr(run_together, "run_group", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             probe(folder, "regimes.seeds=3")
     assert json.loads((folder / "regimes.json").read_text())["regimes"]["seeds"] == 2
@@ -211,7 +211,7 @@ def test_studies_and_other_probes_have_room_beside_it(ran):
     assert (folder / "a-0" / "run.json").exists()
     probe(folder)
     probe(folder / "inner")
-    owner.require_root(folder.parent)
+    folder_lock.require_root(folder.parent)
 
 
 @pytest.mark.parametrize("name", FILES)

@@ -3,10 +3,10 @@
 import pandas as pd
 import pytest
 
-from raysim.core.placement import Placement
-from raysim.runtime.idle_workers import advise_on_width
-from raysim.runtime.jobs.hardware import ManyRuns
-from raysim.runtime.processes import Hardware
+from raysim._core.placement import Placement
+from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_description import Hardware
+from raysim._jobs.idle_workers import advise_on_width
 from tests.tuning.parts import refused
 from tests.tuning.regimes.speed_up import WIDE, best_rate, read_example, time_search
 from tuning.regimes.regimes_config import read

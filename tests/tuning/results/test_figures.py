@@ -6,8 +6,8 @@ from matplotlib.text import Text
 
 import raysim as rs
 from tests.tuning.parts import LR, defined, tiny
-from tuning.records import Run
 from tuning.results.figures import figure, parallel_coordinates
+from tuning.storage.run_records import Run
 
 MU, STEPS, RANGE = "rule.mu", "local.steps", {"log_uniform": [0.01, 1]}
 GRID, CLOUD = {LR: [0.1, 0.2, 0.4], STEPS: [1, 2]}, {LR: RANGE, MU: RANGE}

@@ -10,7 +10,7 @@ from torch.nn import functional as F
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, defined, refused, shown, tiny
-from tuning.records import Run
+from tuning.storage.run_records import Run
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 ROWS = [

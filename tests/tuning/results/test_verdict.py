@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.study.families import experiment
-from tuning.records import Run
+from tests.jobs.study.families import experiment
+from tuning.storage.run_records import Run
 from tuning.sweep import Sweep, plan_of
 
 

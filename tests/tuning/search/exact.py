@@ -16,8 +16,8 @@ from scipy import optimize
 
 import raysim as rs
 from tests.tuning.parts import LR, tiny
-from tuning.records import Run
-from tuning.sweep_block import read_block
+from tuning.storage.run_records import Run
+from tuning.sweeps.sweep_config import read_block
 from tuning.variants import definitions
 from tuning.variants.special_cases import link_special_cases
 from tuning.variants.variant_sweep import VariantSweep

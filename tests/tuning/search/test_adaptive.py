@@ -12,15 +12,15 @@ import torch
 from scipy.stats import qmc
 
 import raysim as rs
-from raysim import spec
-from raysim.core.optimizer import Optimizer
-from raysim.rule import Rule
+from raysim._core.optimizer import Optimizer
+from raysim._exchange.rule import Rule
+from raysim._experiment import config
 from tests.tuning.parts import LR, defined, refused, tiny, training
-from tuning import spaces
+from tuning.search import spaces
 from tuning.search.adaptive import AdaptiveSearch
 from tuning.search.axes import DECADE, Axis
-from tuning.search.declared import SCALES
-from tuning.spaces import Listed, Range
+from tuning.search.default_ranges import SCALES
+from tuning.search.spaces import Listed, Range
 
 OPTIMA = 10 ** np.random.default_rng(0).uniform(-1, 0, 20)
 RESOLUTION = max(b / a for a, b in itertools.pairwise(DECADE))
@@ -132,10 +132,10 @@ def ranges(experiment, over=None):
 
 @pytest.mark.parametrize("kind", [Rule, Optimizer])
 def test_declarations_name_fields_and_scales(kind):
-    for name, cls in spec.classes(kind).items():
+    for name, cls in config.classes(kind).items():
         assert (
             cls.tuned_fields.keys()
-            <= spec.defaults(spec.examples(cls)[0]).keys() | vars(spec.examples(cls)[0]).keys()
+            <= config.defaults(config.examples(cls)[0]).keys() | vars(config.examples(cls)[0]).keys()
         ), name
         assert cls.neutral_values.keys() <= {"lr", *cls.tuned_fields}, name
         assert set(cls.tuned_fields.values()) <= set(SCALES), name

@@ -7,8 +7,8 @@ import pytest
 import raysim as rs
 from tests.tuning.parts import LR, defined, tiny
 from tuning import Sweep
-from tuning.records import Run
 from tuning.search.stages import StagedSearch
+from tuning.storage.run_records import Run
 from tuning.variants.special_cases import link_special_cases
 
 BEST = 0.3

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from tests.tuning.search import exact
-from tuning.variants.tuning_luck import TuningLuck
+from tuning.variants.tuning_variance import TuningLuck
 
 WHOLE = [pytest.mark.exhaustive, pytest.mark.timeout(3600)]
 QUICK = ("SGD 256", "heavy 16", "FedAvgM")

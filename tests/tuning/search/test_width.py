@@ -3,18 +3,18 @@
 import pytest
 
 import raysim as rs
-from raysim.core.placement import Placement
-from raysim.runtime import idle_workers
-from raysim.runtime.idle_workers import Width, advise_on_width
-from raysim.runtime.jobs.hardware import ManyRuns
-from raysim.runtime.processes import Hardware
+from raysim._core.placement import Placement
+from raysim._jobs import idle_workers
+from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_description import Hardware
+from raysim._jobs.idle_workers import Width, advise_on_width
 from tests.tuning.parts import LR, defined, refused
 from tests.tuning.search.test_stored_search import study, trials
 from tuning import Sweep
-from tuning.records import Run
 from tuning.search.stages import StagedSearch
-from tuning.sweep_text import to_yaml
-from tuning.sweep_work import OpenSweep, stacks_of
+from tuning.storage.run_records import Run
+from tuning.storage.sweep_yaml import to_yaml
+from tuning.sweeps.sweep_work import OpenSweep, stacks_of
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
 

@@ -7,7 +7,7 @@ import pytest
 
 import raysim as rs
 from raysim.tuning import VariantSweep, sweep
-from tests.commands import call
+from tests.support.commands import call
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
 from tuning.variants.figure import best_so_far
 

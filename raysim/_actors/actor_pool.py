@@ -1,0 +1,509 @@
+"""Pool of client actors on Ray: starts them, calls them, and replaces those that die."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import time
+import warnings
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+import ray
+from ray.exceptions import (
+    GetTimeoutError,
+    ObjectLostError,
+    OutOfMemoryError,
+    RayActorError,
+    RayError,
+    RayTaskError,
+)
+
+from raysim._actors import column_slices, transport
+from raysim._actors.between_nodes import THROUGH_HEAD, BetweenNodes, Posted
+from raysim._actors.client_actor import ClientActor
+from raysim._actors.cluster import placement_groups, reservations
+from raysim._actors.node_link import LinkError
+from raysim._actors.snapshot import exit_handlers, snapshot
+from raysim._actors.transport import Line
+from raysim._clients.datasets.file_array import FileArray
+from raysim._clients.hardware.hardware_fingerprint import unlike
+from raysim._clients.round_plan import RoundPlan
+from raysim._clients.worker import Setup
+from raysim._coordinator.worker_group import HostLost, NoHosts
+from raysim._core.placement import Placement
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import (
+    InfrastructureWarning,
+    ReproducibilityWarning,
+    WarningRecord,
+    warn_of,
+)
+from raysim._exchange.channel.exchange import HEAVY, ROWS_LIMIT, Exchange, Partial
+
+LOST = (RayActorError, ObjectLostError, OutOfMemoryError, LinkError)
+STORED = 1 << 17
+"""Bytes of a slice of rows at least. Ray would pass a result below 100 kB through the coordinator."""
+MANY = 4
+"""A node with more actors at work adds even small sums: the coordinator would take longer for them than one call."""
+
+Pair = tuple[int, int]
+"""An actor that has rows, and one that needs them."""
+Calls = Mapping[int, tuple[bytes, list[Any]]]
+"""For each actor, its pickled request and the arguments beside it."""
+
+
+class ActorPool:
+    """Client actors.
+
+    Args:
+        setup: the prepared experiment.
+        placement: number of actors, and what each needs.
+        tell: called with progress messages.
+        reserved: resources reserved for the actors; None to reserve them now.
+    """
+
+    model_bytes = 0
+
+    def __init__(
+        self,
+        setup: Setup,
+        placement: Placement,
+        tell: Callable[[str], Any],
+        reserved: placement_groups.Reserved | None,
+    ) -> None:
+        self.placement = placement
+        if not ray.is_initialized():  # for plans and benchmarks; Ray would start itself, open to the network
+            placement_groups.connect(replace(placement, address=None))
+        self._take(setup, tell)
+        self.reserved = reserved or placement_groups.reserve(placement, tell)
+        self.lines: list[Line | None] = [None] * placement.actors
+        """Direct connections to the actors on this machine."""
+        self.near = [False] * placement.actors
+        """For each actor, True if it is on this node and shares its files."""
+        self.nodes = [""] * placement.actors
+        """The id of each actor's node."""
+        self.kernels: list[dict[str, str]] = []
+        self.absent: dict[int, Any] = {}
+        """Actors that wait for a node while the run continues without them, each with its call of ``set_up``."""
+        try:
+            self.actors = list(self.reserved.actors or start_all(placement, self.reserved))
+            self._start()
+        except BaseException:
+            self.end()
+            raise
+
+    @classmethod
+    def of(
+        cls,
+        setup: Setup,
+        placement: Placement,
+        tell: Callable[[str], Any],
+        reserved: placement_groups.Reserved | None,
+    ) -> ActorPool:
+        """Return the pool of the previous run if its actors are waiting in the same place, else a new one."""
+        reserved = reserved or placement_groups.lent_room()
+        while _idle:
+            pool = _idle.pop()
+            if reserved and pool.reserved.is_place_of(reserved) and not pool.dead_actors():
+                pool._take(setup, tell)
+                pool._hear([actor.set_up.remote(*pool._arguments()) for actor in pool.actors])
+                return pool
+            pool.end()
+            reserved = reserved and replace(reserved, actors=())  # they belonged to that pool
+        return cls(setup, placement, tell, reserved)
+
+    def _take(self, setup: Setup, tell: Callable[[str], Any]) -> None:
+        """Put the experiment into the object store."""
+        self.setup, self.tell = setup, tell
+        self.form = setup.form
+        data = setup.dataset
+        arrays = (data.x_train, data.y_train, data.x_test, data.y_test)
+        self._arrays = [ray.put(a if isinstance(a, FileArray) else np.ascontiguousarray(a)) for a in arrays]
+        nothing = np.empty(0)
+        light = replace(data, x_train=nothing, y_train=nothing, x_test=nothing, y_test=nothing, groups=None)
+        parameters = list(setup.module.parameters())
+        self._light = ray.put(
+            snapshot.with_snapshot(
+                transport.wrap_for_ray(replace(setup, dataset=light), parameters, read_only=True)
+            )
+        )
+        self.model_bytes = sum(p.nbytes for p in parameters if p.requires_grad)
+        self.heavy = self.model_bytes > HEAVY
+        self.between.forget()
+        self.between.model_bytes = self.model_bytes
+
+    @functools.cached_property
+    def between(self) -> BetweenNodes:
+        """Sends large arrays to other nodes, and adds their sums."""
+        return BetweenNodes(self.get)
+
+    def _arguments(self) -> tuple[Any, ...]:
+        return self._light, self.placement.threads, self.placement.gpus_per_actor, *self._arrays
+
+    # ---- starting and replacing ---
+
+    def _start(self) -> None:
+        try:
+            self._await(self.present)
+        except LOST as error:
+            warnings.warn(self.replace_dead(error), InfrastructureWarning, stacklevel=2)
+
+    @property
+    def present(self) -> list[int]:
+        """The actors that work."""
+        return [i for i in range(len(self.actors)) if i not in self.absent]
+
+    def _await(self, indices: list[int]) -> None:
+        """Give these actors the experiment once they have started.
+
+        Those without a node stay absent after ``Placement.wait``, if others are there to do their work.
+
+        Raises:
+            NoHosts: all nodes are lost, and none came in time.
+        """
+        self.absent |= {i: self.actors[i].set_up.remote(*self._arguments()) for i in indices}
+        seconds = placement_groups.patience(self.placement)
+        if isinstance(self.setup.dataset.x_train, FileArray):
+            seconds += self.placement.timeout  # the node may have to load its data first
+        begin = time.monotonic()
+        due = reservations.EACH
+        for_node = reservations.Wait(placement_groups.bundles(self.placement), self.placement.wait, self.tell)
+        while self.admit(reservations.LOOK):
+            waited = time.monotonic() - begin
+            if self.absent.keys() <= placement_groups.without_node(self.placement, self.reserved):
+                if self.present and waited >= self.placement.wait:
+                    return
+                self._keep_waiting(for_node)
+            elif waited > seconds:
+                raise RuntimeError(
+                    f"The client actors did not start within {seconds:.0f} s. See `ray status` and the nodes' logs."
+                )
+            elif waited > due:
+                due = waited + reservations.EACH
+                self.tell(f"waiting for client actors to start; at most {seconds - waited:.0f} s")
+
+    def _keep_waiting(self, for_node: reservations.Wait) -> None:
+        try:
+            for_node.check()
+        except ConfigError as error:
+            if not self.present:
+                raise NoHosts(f"All client actors died. {error}") from None
+
+    def admit(self, seconds: float = 0.0) -> set[int]:
+        """Let the absent actors work that are set up within so many seconds; return those that stay absent."""
+        if self.absent:
+            ready, _ = ray.wait(list(self.absent.values()), num_returns=len(self.absent), timeout=seconds)
+            calls = {i: self.absent.pop(i) for i in list(self.absent) if self.absent[i] in ready}
+            try:
+                self._join(list(calls), list(calls.values()))
+            except LOST:
+                for i in calls:  # so that they are replaced: some have joined only in part
+                    ray.kill(self.actors[i])
+                raise
+        return set(self.absent)
+
+    def _join(self, indices: list[int], calls: list[Any]) -> None:
+        """Learn where these actors are, and connect to those on this machine."""
+        if not indices:
+            return
+        self._hear(calls)
+        if self.form != self.setup.form:
+            self._set_form(indices)
+        places = self.get([self.actors[i].node.remote() for i in indices])
+        here = ray.get_runtime_context().get_node_id()
+        self.kernels += [kernels for _, kernels in places]
+        if text := unlike(self.kernels):
+            warnings.warn(text, ReproducibilityWarning, stacklevel=2)
+        for i, (place, _) in zip(indices, places, strict=True):
+            self.nodes[i], self.near[i] = place, place == here
+        self._reconnect()
+        near = [i for i in indices if self.near[i]]
+        addresses = self.get([self.actors[i].listen.remote() for i in near])
+        for i, address in zip(near, addresses, strict=True):
+            with contextlib.suppress(OSError, EOFError):  # on this node, but in another container
+                self.lines[i] = Line(address)
+
+    def _reconnect(self) -> None:
+        far = self._far_nodes(self.present)
+        self.between.reset({node: [self.actors[i] for i in actors] for node, actors in far.items()})
+
+    def _hear(self, calls: list[Any]) -> None:
+        """Pass on the warnings of actors that were set up; if one of them cannot stack the network, none does."""
+        answers = self.get(calls)
+        warn_of(record for _, records in answers for record in records)
+        if self.form != "loop" and any(form == "loop" for form, _ in answers):
+            self.set_form("loop")
+
+    def replace_dead(self, error: BaseException) -> str:
+        """Replace actors that do not answer until all do. Return a message that names them."""
+        replaced: set[int] = set()
+        until = time.monotonic() + placement_groups.patience(self.placement)
+        while True:
+            dead = self.dead_actors()
+            for i in dead:
+                self.lines[i] = None
+                ray.kill(self.actors[i])
+                self.actors[i] = start(self.placement, self.reserved, i)
+            replaced.update(dead)
+            try:
+                self._await(dead)
+                # The round is repeated: if it is the first, it must not start from the rows of the interrupted attempt.
+                self.get([self.actors[i].load_rows.remote([]) for i in self.present])
+                break
+            except LOST:  # Ray started an actor on a node that it does not yet know to be lost
+                if time.monotonic() > until:
+                    raise HostLost(
+                        f"Client actors died ({type(error).__name__}), and so did their replacements."
+                    ) from None
+                time.sleep(1)
+        kind, names = type(error).__name__, ", ".join(map(str, sorted(replaced)))
+        self._reconnect()
+        if not names and isinstance(error, LinkError):
+            self.between.may_connect = False
+            return f"The direct connections between the nodes broke ({error}). {THROUGH_HEAD}"
+        if not names:
+            return f"Client actors were unreachable for a moment ({kind})."
+        several = len(replaced) > 1
+        if self.absent:
+            return (
+                f"Client actor{'s' * several} {names} died ({kind}). The run continues on {len(self.present)} of "
+                f"{len(self.actors)} actors until the cluster has room for all again."
+            )
+        return (
+            f"Client actor{'s' * several} {names} died ({kind}) and {'were' if several else 'was'} replaced."
+        )
+
+    def dead_actors(self) -> list[int]:
+        """Return the actors that have died or do not answer; busy ones get the same time limit together."""
+        calls = {i: self.actors[i].pid.remote() for i in self.present}
+        answered, _ = ray.wait(list(calls.values()), num_returns=len(calls), timeout=placement_groups.START)
+        return [i for i, call in calls.items() if call not in answered or not is_alive(call)]
+
+    def set_form(self, form: str) -> None:
+        """Change the execution form, also of replacements."""
+        self.form = form
+        self._set_form(self.present)
+
+    def _set_form(self, indices: list[int]) -> None:
+        self.get([self.actors[i].call.remote("set_form", self.form) for i in indices])
+
+    def close(self) -> None:
+        """End the actors, or let them wait for the next run if ``Reserved.again`` is set."""
+        if snapshot.has_own_code():
+            last = exit_handlers.flush_files if self.reserved.again else exit_handlers.finish
+            exit_handlers.call_in([self.actors[i] for i in self.present], last)
+        if self.reserved.again:
+            if self.heavy:
+                with contextlib.suppress(RayError):  # the cluster is gone
+                    for actor in self.actors:
+                        actor.forget.remote()
+            self._light = None
+            self.between.forget()
+            _idle.append(self)
+        else:
+            self.end()
+
+    def end(self) -> None:
+        """End the actors and free their resources."""
+        with contextlib.suppress(RayError):  # the cluster is gone
+            for actor in getattr(self, "actors", []):
+                ray.kill(actor)
+        self.between.reset({})
+        self.reserved.release()
+
+    # ---- calls ---
+
+    @property
+    def by_node(self) -> list[int]:
+        """The actors that work, with those of a node next to each other."""
+        first: dict[str, int] = {}
+        places = [first.setdefault(node, i) for i, node in enumerate(self.nodes)]
+        return sorted(self.present, key=places.__getitem__)
+
+    def _far_nodes(self, actors: Iterable[int]) -> dict[str, list[int]]:
+        """Return those of these actors that are on other nodes than the coordinator, by node."""
+        nodes: dict[str, list[int]] = {}
+        for i in actors:
+            if not self.near[i]:
+                nodes.setdefault(self.nodes[i], []).append(i)
+        return nodes
+
+    def store(self, array: np.ndarray, actors: Sequence[int]) -> dict[int, Any]:
+        """Bring a large array to the nodes of some actors, unless it is there, and return how each reads it."""
+        return dict(zip(actors, self.between.send(array, [self.nodes[i] for i in actors]), strict=True))
+
+    def post(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Posted]:
+        """Send the results of those calls of a host's method that can go directly to the actor that needs them."""
+        nodes = {pair: (self.nodes[pair[0]], self.nodes[pair[1]]) for pair in calls}
+        direct = [pair for pair in calls if self.between.can_post(*nodes[pair])]
+        posted = self.between.post(method, {nodes[pair]: calls[pair] for pair in direct})
+        return dict(zip(direct, posted, strict=True))
+
+    def exchange(
+        self,
+        exchange: Exchange,
+        parts: list[tuple[int, RoundPlan]],
+        before: Callable[[Mapping[int, Sequence[Any]]], None] = lambda _: None,
+    ) -> list[tuple[Partial, list[WarningRecord]]]:
+        """Run an exchange on several actors at once.
+
+        Args:
+            exchange: the exchange; its plan is ignored.
+            parts: actors, and the part of the cohort that each trains.
+            before: called while the shared values are on their way, with the objects that each actor waits for.
+
+        Returns:
+            The result of each part, with the warnings raised by it. The first has the sums or combined rows of all.
+
+        Raises:
+            One of ``LOST``: actors have died.
+        """
+        memories = {i: line.memory if (line := self.lines[i]) else None for i, _ in parts}
+        unpacked = transport.Requests(exchange, dict(parts), memories)
+        self.between.expire(unpacked.large_arrays)
+        requests = unpacked.pack(self.store)
+        before({i: beside for i, (_, beside) in requests.items()})
+        answers, reduced = (self._combine_rows if exchange.combine else self._add_sums)(exchange, requests)
+        found = [(partial, memories[i]) for i, (partial, _) in zip(requests, answers, strict=True)]
+        partials = transport.unpack_answers(
+            [*found, *((each, None) for each in reduced)], exchange.plan.blocks
+        )
+        if exchange.combine:
+            partials[0].rows = partials[-1].rows
+        return list(zip(partials, (records for _, records in answers), strict=False))
+
+    def _add_sums(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
+        """Call the actors. Return their answers, and the sums that were added before they reached the head.
+
+        The actors of a node add theirs. If the sums are large, the nodes then add them by slices.
+        """
+        has_sums = exchange.reduce in ("mean", "sum") and not exchange.hold
+        far = self._far_nodes(requests) if has_sums else {}
+        holds = len(far) > 1 and self.heavy and self.between.is_connected()
+        blocks, calls, lone, added = exchange.plan.blocks, {}, {}, {}
+        for node, actors in far.items():
+            relay = self.between.relay(node)
+            if holds and len(actors) == 1 and self.actors[actors[0]] is relay:
+                call, beside = requests[actors[0]]
+                calls[actors[0]] = relay.exchange_and_hold.remote(call, *beside)
+                lone[node] = actors[0]
+            elif holds or len(actors) > (1 if self.heavy else MANY):
+                apart = [self._call_with_results(i, "exchange_apart", 2, requests[i]) for i in actors]
+                calls |= {i: answer for i, (answer, _) in zip(actors, apart, strict=True)}
+                added[node] = relay.add_on_node.remote(blocks, holds, *(sums for _, sums in apart))
+        called = [calls.get(i) or self._call(i, *requests[i]) for i in requests]
+        answers = dict(zip(requests, self._answers(called), strict=True))
+        sums = dict(zip(added, self.get(list(added.values())), strict=True)) if added else {}
+        for node, i in lone.items():
+            answers[i], sums[node] = answers[i]
+        held = {node: each for node, each in sums.items() if column_slices.wide_bytes(each)}
+        reduced = [each for node, each in sums.items() if node not in held]
+        if len(held) > 1:
+            reduced.append(self.between.add(held, blocks))
+        else:
+            reduced += [self.get(self.between.relay(node).take_held.remote()) for node in held]
+        return list(answers.values()), list(map(Partial, reduced))
+
+    def _combine_rows(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
+        """Call the actors, and let some of them combine a slice of all rows each. Return answers and result."""
+        actors = list(requests)
+        size = len(exchange.plan.ids_C) * self.model_bytes
+        nodes = len({self.nodes[i] for i in actors})
+        count = max(1, min(nodes, size // len(actors) // STORED), -(-2 * size // ROWS_LIMIT))
+        sent = [
+            self._call_with_results(i, "exchange_in_slices", 1 + count, requests[i], count) for i in actors
+        ]
+        calls, *by_slice = zip(*sent, strict=True)
+        combined = [
+            self.actors[actors[number * len(actors) // count]].combine_rows.remote(exchange.combine, *rows)
+            for number, rows in enumerate(by_slice)
+        ]
+        return self.get(list(calls)), [Partial(rows=[(np.concatenate(self.get(combined))[None],)])]
+
+    def _call_with_results(
+        self, i: int, method: str, results: int, request: tuple[bytes, list[Any]], *more: Any
+    ) -> Sequence[Any]:
+        call, beside = request
+        return getattr(self.actors[i], method).options(num_returns=results).remote(call, *more, *beside)
+
+    def _call(self, i: int, call: bytes, beside: list[Any]) -> Any:
+        """Call ``exchange`` of an actor, over its line unless arrays must travel through the object store."""
+        line = self.lines[i]
+        if line is None or beside:
+            return self.actors[i].exchange.remote(call, *beside)
+        with contextlib.suppress(OSError):  # the actor is gone; waiting for the answer shows why
+            line.call(call)
+        return line
+
+    def _answers(self, calls: list[Any]) -> list[Any]:
+        by_line = {i: self._answer(call) for i, call in enumerate(calls) if isinstance(call, Line)}
+        by_ray = [call for call in calls if not isinstance(call, Line)]
+        rest = iter(self.get(by_ray) if by_ray else [])
+        return [by_line[i] if i in by_line else next(rest) for i in range(len(calls))]
+
+    def _answer(self, line: Line) -> Any:
+        try:
+            return line.answer(self.placement.timeout)
+        except TimeoutError:
+            raise _timeout(self.placement.timeout) from None
+        except (EOFError, OSError):
+            self.get(self.actors[self.lines.index(line)].pid.remote())  # raises Ray's reason for its death
+            raise RayActorError from None
+
+    def get(self, refs: Any, timeout: float | None = None) -> Any:
+        """Return the results of Ray calls.
+
+        Raises:
+            ConfigError: an actor cannot start.
+            One of ``LOST``: actors have died.
+            Exception: raised by a client.
+        """
+        timeout = timeout or self.placement.timeout
+        try:
+            return ray.get(refs, timeout=timeout)
+        except (RayTaskError, RayActorError) as error:
+            if reason := placement_groups.start_failure(error):
+                raise ConfigError(f"Client actors cannot start: {reason}") from None
+            raise error.cause if isinstance(error, RayTaskError) else error from None
+        except GetTimeoutError:
+            raise _timeout(timeout) from None
+
+
+_idle: list[ActorPool] = []
+"""The pool of the previous run, if its actors wait for another one."""
+
+
+def finish_process() -> None:
+    """Call ``ending.finish`` in this actor, and in the client actors that wait for its next run."""
+    for pool in _idle if snapshot.has_own_code() else ():
+        exit_handlers.call_in(pool.actors, exit_handlers.finish)
+    exit_handlers.finish()
+
+
+def start(placement: Placement, reserved: placement_groups.Reserved, i: int) -> Any:
+    """Start client actor ``i`` without waiting for it, and return its handle."""
+    return ray.remote(**placement_groups.options(placement, reserved, i))(ClientActor).remote()
+
+
+def start_all(placement: Placement, reserved: placement_groups.Reserved) -> tuple[Any, ...]:
+    """Start all client actors without waiting for them."""
+    return tuple(start(placement, reserved, i) for i in range(placement.actors))
+
+
+def _timeout(seconds: float) -> RuntimeError:
+    return RuntimeError(
+        f"The client actors did not answer within {seconds:.0f} s. If a round takes that long, increase "
+        "placement.timeout; otherwise see `ray status`."
+    )
+
+
+def is_alive(call: Any) -> bool:
+    """Return False if the actor that answered a call has died since."""
+    try:
+        ray.get(call)
+    except LOST:
+        return False
+    return True

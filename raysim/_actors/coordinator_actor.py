@@ -1,0 +1,71 @@
+"""A run's coordinator in a Ray actor. A plain class, which ``run_on_ray.py`` wraps for Ray and polls for events."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from torch import Tensor
+
+from raysim._actors.cluster import local_ray
+from raysim._actors.snapshot import exit_handlers, snapshot
+from raysim._actors.transport import wrap_for_ray
+from raysim._coordinator.listeners.events import EventLog
+from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
+from raysim._coordinator.outcome import Outcome
+from raysim._coordinator.run_driver import conduct
+from raysim._core.warning_categories import warn_of
+from raysim._report.events import Event
+
+if TYPE_CHECKING:
+    from raysim._experiment.simulation import Simulation
+
+
+class CoordinatorActor:
+    """Runs experiments one after another. One of its two threads runs the experiment, the other answers requests."""
+
+    def __init__(self) -> None:
+        local_ray.shield_only_this_process()
+
+    def ready(self) -> bool:
+        """Return True: the actor has started."""
+        return True
+
+    def prepare(
+        self, simulation: Simulation, place: Path | str | None, resume: bool, reserved: Any = None
+    ) -> None:
+        """Set the next run.
+
+        Args:
+            simulation: the experiment.
+            place: the run's folder, a path or a URL; None to write nothing.
+            resume: resume the run in that folder.
+            reserved: resources for client actors, if already reserved.
+        """
+        self.simulation, self.place, self.resume, self.reserved = simulation, place, resume, reserved
+        self.log = EventLog()
+        self.telemetry = Telemetry(name_of(place, simulation.name))
+
+    def run(self) -> Outcome:
+        """Run to the end."""
+        local_ray.shield_only_this_process()
+        with self.log.warnings_added():
+            warn_of(snapshot.cautions())
+        try:
+            with snapshot.run_in_job():
+                outcome = conduct(
+                    self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved
+                )
+        finally:
+            exit_handlers.flush_files()
+        parameters = outcome.module.parameters() if outcome.module is not None else ()
+        tensors = [value for value in outcome.server.parts() if isinstance(value, Tensor)]
+        return wrap_for_ray(outcome, [*tensors, *parameters])
+
+    def events_since(self, number: int) -> list[Event]:
+        """Return the events after the first ``number``."""
+        return self.log.since(number)
+
+    def stop(self) -> None:
+        """Stop after the current round, with a checkpoint."""
+        self.log.stop()

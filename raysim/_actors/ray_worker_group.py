@@ -1,0 +1,478 @@
+"""The fleet on Ray: client actors on CPUs or fractions of GPUs, with one call per actor and exchange.
+
+Actors send sums over their clients, not rows. Rows that clients keep from round to round stay on the actor that trained
+them last. Those that a new cohort needs elsewhere move from actor to actor: on a cluster, already during the round
+before, if the next cohort is known.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+import numpy as np
+import ray
+import ray.cloudpickle
+import torch
+from torch import Tensor
+
+from raysim._actors.actor_pool import LOST, ActorPool, Pair
+from raysim._actors.between_nodes import Posted
+from raysim._actors.cluster import placement_groups
+from raysim._actors.transport import as_array, is_inline
+from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
+from raysim._clients.round_plan import RoundPlan, blocks_by_actor, even_runs
+from raysim._clients.rows.gossip_mixing import Mixing, count_turns
+from raysim._clients.worker import Setup
+from raysim._coordinator.audit.on_worker import Audit
+from raysim._coordinator.worker_group import HostLost, pool_scores
+from raysim._core.files.file_systems import EXTRAS
+from raysim._core.placement import Placement
+from raysim._core.warning_categories import InfrastructureWarning, WarningRecord, warn_of
+from raysim._exchange.channel.at_server.by_client_kind import by_kind
+from raysim._exchange.channel.exchange import ROWS_LIMIT, Exchange, Partial
+from raysim._experiment.storage.manifest import CheckpointError
+from raysim._experiment.storage.remote_rows import RowFile
+
+T = TypeVar("T")
+
+
+class Move(NamedTuple):
+    """Rows on their way to an actor: its number, the clients, and the argument that brings their rows."""
+
+    actor: int
+    ids: np.ndarray
+    rows: Any
+
+
+def _by_actor(moves: list[Move]) -> dict[int, tuple[list[Move], list[Move]]]:
+    """Return each actor's moves: those through the object store, and the direct ones."""
+    grouped: dict[int, tuple[list[Move], list[Move]]] = {}
+    for move in moves:
+        grouped.setdefault(move.actor, ([], []))[isinstance(move.rows, Posted)].append(move)
+    return grouped
+
+
+class RayFleet:
+    """Client actors as a fleet; see ``RunFleet``.
+
+    Args:
+        setup: the prepared experiment.
+        pool: the actors.
+    """
+
+    def __init__(self, setup: Setup, pool: ActorPool) -> None:
+        self.setup, self.pool, self.actors = setup, pool, pool.actors
+        self.keeps_rows = False
+        self.owner_N = np.full(setup.shards.number, -1, np.int64)
+        """The actor that has each client's rows; -1 for none."""
+        self._holders: dict[int, list[tuple[int, RoundPlan]]] = {}  # of the sums that actors hold, by ticket
+        self._next_plan: Callable[[], RoundPlan] | None = None
+        self._has_moved_ahead = False
+        self._can_move_ahead = True  # until measurements between the rounds turn out to move rows too
+        self._may_reach_storage = True  # until an actor has not
+
+    @classmethod
+    def start(
+        cls,
+        setup: Setup,
+        placement: Placement,
+        tell: Callable[[str], Any] = lambda _: None,
+        reserved: placement_groups.Reserved | None = None,
+    ) -> RayFleet:
+        """Start the actors; see ``ActorPool.of``."""
+        return cls(setup, ActorPool.of(setup, placement, tell, reserved))
+
+    @property
+    def kernels(self) -> list[dict[str, str]]:
+        """See ``RunFleet``."""
+        return self.pool.kernels
+
+    @property
+    def form(self) -> str:
+        """The execution form in use; see ``LocalFleet.form``."""
+        return self.pool.form
+
+    def close(self) -> None:
+        """See ``RunFleet``."""
+        self.pool.close()
+
+    def _replace_dead(self, error: BaseException) -> HostLost:
+        """Replace dead actors. Return the error to raise: rows that clients kept are lost."""
+        text = self.pool.replace_dead(error)
+        self.owner_N[:] = -1
+        return HostLost(text)
+
+    # ---- exchanges ---
+
+    def assign_blocks(self, plan: RoundPlan) -> list[tuple[int, RoundPlan]]:
+        """Assign the blocks of a round to the actors: each gets consecutive blocks, with about equal work.
+
+        Results do not depend on the assignment, because sums run over the blocks in a fixed order. The actors of a node
+        get neighbouring blocks, whose sums they can add.
+        """
+        runs = blocks_by_actor(plan, self.setup.local, self.setup.shards, len(self.pool.present))
+        return [(i, plan.part(a, b)) for i, (a, b) in zip(self.pool.by_node, runs, strict=True) if b > a]
+
+    def exchange(self, exchange: Exchange) -> list[Partial]:
+        """See ``Fleet``."""
+        return by_kind(self._answers, self.setup, exchange)
+
+    def _answers(self, exchange: Exchange) -> list[Partial]:
+        try:
+            if exchange.collect is not None:  # other actors may have joined since
+                holders = self._holders[exchange.collect]
+                return [partial for partial, _ in self.pool.exchange(exchange, holders)]
+            self.pool.admit()
+            parts = self.assign_blocks(exchange.plan)
+            moves = self._give_rows(parts) if self.keeps_rows else []
+            if self._next_plan and self.keeps_rows and not exchange.measure:
+                answers = self._exchange_while_moving(exchange, parts, moves)
+            else:
+                if moves and self._has_moved_ahead and exchange.measure:
+                    self._can_move_ahead = False
+                self.pool.get([call for _, call in self._take_rows(moves)])
+                answers = self.pool.exchange(exchange, parts)
+        except LOST as error:
+            raise self._replace_dead(error) from None
+        if hold := exchange.hold:
+            self._holders = {ticket: held for ticket, held in self._holders.items() if ticket in hold.wanted}
+            self._holders[hold.ticket] = parts
+        for (i, part), (partial, records) in zip(parts, answers, strict=True):
+            self.keeps_rows = self.keeps_rows or partial.keeps
+            if partial.keeps:
+                self.owner_N[part.ids_C] = i
+            warn_of(records)
+        return [partial for partial, _ in answers]
+
+    def expect_round(self, plan: Callable[[], RoundPlan]) -> None:
+        """Learn how to compute the plan of the round after the one that begins now."""
+        self._next_plan = plan if self._can_move_ahead and not all(self.pool.near) else None
+
+    def combines_rows(self, size: int) -> bool:
+        """Return whether the actors should divide the columns of rows of so many bytes (see ``Exchange.combine``)."""
+        return size > ROWS_LIMIT or (self.pool.heavy and not all(self.pool.near))
+
+    def _give_rows(self, parts: list[tuple[int, RoundPlan]], staying: np.ndarray | None = None) -> list[Move]:
+        """Have actors hand over the rows of these parts that other actors need, except those of ``staying``."""
+        wanted: dict[Pair, tuple[Any, ...]] = {}
+        for i, part in parts:
+            ids_C = part.ids_C if staying is None else np.setdiff1d(part.ids_C, staying)
+            owners = self.owner_N[ids_C]
+            for other in np.unique(owners[(owners >= 0) & (owners != i)]).tolist():
+                wanted[other, i] = (ids_C[owners == other],)
+            self.owner_N[ids_C[owners >= 0]] = i
+        given = self._hand_over("rows.give", wanted)
+        return [Move(pair[1], wanted[pair][0], rows) for pair, rows in given.items()]
+
+    def _hand_over(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Any]:
+        """Call a method that returns rows on the first actor of each pair; return how the second reads them."""
+        posted = self.pool.post(method, calls) if hasattr(self.pool, "post") else {}
+        stored = {
+            pair: self.actors[pair[0]].call.remote(method, *calls[pair])
+            for pair in calls
+            if pair not in posted
+        }
+        return posted | stored
+
+    def _take_rows(self, moves: list[Move]) -> list[tuple[int, Any]]:
+        """Have actors take rows; return them with their calls. Calls run in order, so ``_give_rows`` comes first."""
+        calls = []
+        for i, (stored, posted) in _by_actor(moves).items():
+            calls += [(i, self.actors[i].call.remote("rows.take", move.ids, move.rows)) for move in stored]
+            if posted:
+                calls.append(
+                    (i, self.actors[i].call_for_each.remote("rows.take", [move[1:] for move in posted]))
+                )
+        return calls
+
+    def _prefetch(self, moves: list[Move], after: Mapping[int, Sequence[Any]]) -> None:
+        """Let rows in the object store travel in the background, once some arrays have reached each actor."""
+        for i, (stored, _) in _by_actor(moves).items():
+            if stored:
+                self.actors[i].prefetch.remote([move.rows for move in stored], *after.get(i, ()))
+
+    def _exchange_while_moving(
+        self, exchange: Exchange, parts: list[tuple[int, RoundPlan]], moves: list[Move]
+    ) -> list[tuple[Partial, list[WarningRecord]]]:
+        """Run an exchange. Its rows travel together with the model, and those of the next round during training."""
+        assert self._next_plan is not None
+        next_plan, self._next_plan = self._next_plan(), None
+        self._has_moved_ahead = True
+        self._prefetch(moves, {})
+        ahead: list[Move] = []
+        taken: list[tuple[int, Any]] = []
+
+        def before(shared: Mapping[int, Sequence[Any]]) -> None:
+            ahead.extend(self._give_rows(self.assign_blocks(next_plan), staying=exchange.plan.ids_C))
+            taken.extend(self._take_rows(moves))
+            self._prefetch(ahead, shared)
+            self.pool.get([call for i, call in taken if self.pool.lines[i]])  # a line would overtake them
+
+        answers = self.pool.exchange(exchange, parts, before)
+        self.pool.get([call for _, call in [*taken, *self._take_rows(ahead)]])
+        return answers
+
+    def mix(self, name: str, mixing: Mixing) -> int:
+        """See ``Fleet``. Only rows of neighbours on different actors travel, and once to each node.
+
+        Every actor copies the rows that others need before any call changes them. Many come in several turns.
+        """
+        owner_C = self.owner_N[mixing.ids_C]
+        parts = {i: mixing.part(np.flatnonzero(owner_C == i)) for i in np.unique(owner_C).tolist()}
+        halos = {
+            i: np.unique(part.neighbour_E[self.owner_N[part.neighbour_E] != i]) for i, part in parts.items()
+        }
+        nodes = self.pool.nodes
+        sources = {i: np.unique(self.owner_N[halo]).tolist() for i, halo in halos.items()}
+        wanted: dict[tuple[int, str], np.ndarray] = {}  # from an actor to a node
+        for i, halo in halos.items():
+            for j in sources[i]:
+                wanted[j, nodes[i]] = np.union1d(
+                    wanted.get((j, nodes[i]), halo[:0]), halo[self.owner_N[halo] == j]
+                )
+        ids = {i: [wanted[j, nodes[i]] for j in sources[i]] for i in parts}
+        turns = max(
+            count_turns(len(parts[i].ids_C), sum(map(len, ids[i])), self.pool.model_bytes) for i in parts
+        )
+        reader = {nodes[i]: i for i in parts}
+        width = 0
+        try:
+            for turn in ((number, turns) for number in range(turns)):
+                picks = {(j, reader[node]): (name, some, turn) for (j, node), some in wanted.items()}
+                given = self._hand_over("pick", picks)
+                calls = [
+                    self.actors[i].call.remote(
+                        "mix",
+                        name,
+                        replace(part, turn=turn),
+                        ids[i],
+                        *(given[j, reader[nodes[i]]] for j in sources[i]),
+                    )
+                    for i, part in parts.items()
+                ]
+                width = self.pool.get(calls)[0]
+        except LOST as error:
+            raise self._replace_dead(error) from None
+        return width
+
+    def fetch(self, name: str, ids: np.ndarray) -> Tensor:
+        """See ``Fleet``."""
+        owner_K = self.owner_N[ids]
+        owners = np.unique(owner_K)
+        try:
+            parts = self.pool.get(
+                [self.actors[i].call.remote("pick", name, ids[owner_K == i]) for i in owners]
+            )
+        except LOST as error:
+            raise self._replace_dead(error) from None
+        rows_KP = torch.empty(len(ids), parts[0].shape[1])
+        for i, part in zip(owners, parts, strict=True):
+            rows_KP[torch.from_numpy(np.flatnonzero(owner_K == i))] = torch.from_numpy(np.array(part))
+        return rows_KP
+
+    def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
+        """See ``RunFleet``. A client without any rows gets them on the actor that has the originals."""
+        if not self.keeps_rows:
+            return []
+        source_K = self.owner_N[from_K]
+        target_K = np.where(self.owner_N[to_K] < 0, source_K, self.owner_N[to_K])
+        calls = []
+        for source, target in set(zip(source_K.tolist(), target_K.tolist(), strict=True)):
+            if source >= 0:
+                chosen_K = (source_K == source) & (target_K == target)
+                rows = self.actors[source].call.remote("rows.peek", from_K[chosen_K], owners)
+                calls.append(self.actors[target].call.remote("rows.put", to_K[chosen_K], rows))
+        self.owner_N[to_K] = target_K
+        try:
+            return max(self.pool.get(calls), key=sum, default=[])
+        except LOST as error:
+            raise self._replace_dead(error) from None
+
+    # ---- evaluation and timing ---
+
+    def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
+        """See ``Fleet``."""
+        return pool_scores(self._by_chunks("evaluate", x_P, part, kind))
+
+    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
+        """See ``Fleet``."""
+        return EvalResults.from_parts(self._by_chunks("scores", x_P, part, outputs, kind))
+
+    def _by_chunks(self, method: str, x_P: Tensor, part: str, *more: Any) -> list[Any]:
+        """Call a method of the actors on the chunks of a set. Return the results in the order of the chunks."""
+        every = chunks(self.setup.dataset, self.setup.shards, part)
+
+        def call() -> list[Any]:
+            present = self.pool.by_node
+            runs = zip(present, even_runs(len(every), len(present)), strict=True)
+            shares = {i: every[begin:end] for i, (begin, end) in runs if end > begin}
+            x = self._send_model(x_P, list(shares))
+            calls = [
+                self.actors[i].call_and_tell.remote(method, x[i], share, part, *more)
+                for i, share in shares.items()
+            ]
+            return self.pool.get(calls)
+
+        per_actor = self._despite_losses(call)
+        warn_of(record for _, records in per_actor for record in records)
+        return [chunk for of_actor, _ in per_actor for chunk in of_actor]
+
+    def _send_model(self, x_P: Tensor, actors: list[int]) -> Mapping[int, Any]:
+        """Return a model as an argument for each of some actors. The next round usually begins with the same."""
+        array = as_array(x_P)
+        if is_inline(array):
+            return dict.fromkeys(actors, array)
+        self.pool.between.expire([array])
+        return self.pool.store(array, actors)
+
+    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+        """See ``RunFleet``."""
+
+        def call() -> str:
+            first = self.pool.present[0]
+            return self.pool.get(
+                self.actors[first].find_fault.remote(audit, self._send_model(x_P, [first])[first])
+            )
+
+        return self._despite_losses(call)
+
+    @property
+    def has_gpu(self) -> bool:
+        """See ``LocalFleet``."""
+        return self.pool.placement.gpus_per_actor > 0
+
+    def on_gpu(self, *arguments: Any) -> Any:
+        """See ``LocalFleet``. The first actor does the work, since the coordinator has no GPU."""
+        pickled = ray.cloudpickle.dumps(arguments)
+        call = lambda: self.pool.get(self.actors[self.pool.present[0]].on_gpu.remote(pickled))
+        result, records = self._despite_losses(call)
+        warn_of(records)
+        return result
+
+    def _despite_losses(self, call: Callable[[], T]) -> T:
+        """Return the result of a call that changes nothing on the actors; repeat it if some die without rows."""
+        for attempt in range(3):
+            try:
+                return call()
+            except LOST as error:
+                lost = self._replace_dead(error)
+                if attempt == 2 or self.keeps_rows:
+                    raise lost from None
+                warnings.warn(str(lost), InfrastructureWarning, stacklevel=2)
+        raise AssertionError
+
+    def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
+        """See ``LocalFleet``. The first actor times them."""
+        try:
+            first = self.actors[self.pool.present[0]]
+            timed = lambda form: self.pool.get(first.call.remote("time_form", form, plan.part(0, 1)))
+            seconds = {form: timed(form) for form in forms}
+            self.pool.set_form(min(seconds, key=seconds.__getitem__))
+        except LOST as error:
+            raise self._replace_dead(error) from None
+        return seconds
+
+    # ---- checkpoints ---
+
+    def save_rows(self, folder: Path) -> int:
+        """See ``RunFleet``. Actors on this node write their own files; other rows come through the object store."""
+        if not self.keeps_rows:
+            return 0
+        files = {i: folder.resolve() / f"rows-{i}.aside" for i in self.pool.present}
+        calls = [self.actors[i].save_rows.remote(file) for i, file in files.items() if self.pool.near[i]]
+        try:
+            for i, file in files.items():  # one at a time: no node may have memory for a copy of all its rows
+                if not self.pool.near[i] and len(
+                    packed := self.pool.get(self.actors[i].rows_packed.remote())
+                ):
+                    file.write_bytes(packed)
+            self.pool.get(calls)
+        except LOST as error:
+            raise self._replace_dead(error) from None
+        written = [file for file in files.values() if file.exists()]
+        for number, file in enumerate(written):
+            file.rename(file.with_name(f"rows-{number}.safetensors"))
+        return len(written)
+
+    def load_rows(self, files: list[Path]) -> None:
+        """See ``RunFleet``. Files go to the actors in turn."""
+        self._load(files, self._load_from_disk)
+
+    def _load_from_disk(self, i: int, files: list[Path]) -> Any:
+        if self.pool.near[i]:
+            return self.actors[i].load_rows.remote([f.resolve() for f in files])
+        call = self.actors[i].load_rows.remote([], *(ray.put(np.fromfile(f, np.uint8)) for f in files))
+        if files:
+            self.pool.get(call)  # so that this node's store holds the files of one actor at a time
+        return call
+
+    def _load(self, files: list[T], load: Callable[[int, list[T]], Any]) -> None:
+        """Deal out a checkpoint's files; ``load`` calls an actor with its own."""
+        for attempt in range(3):
+            present = self.pool.present
+            try:
+                owned = self.pool.get([load(i, files[k :: len(present)]) for k, i in enumerate(present)])
+                break
+            except LOST as error:
+                lost = self._replace_dead(error)
+                if attempt == 2:
+                    raise lost from None
+        else:
+            raise AssertionError
+        self.owner_N[:] = -1
+        for i, ids in zip(present, owned, strict=True):
+            if (self.owner_N[ids] >= 0).any():
+                raise CheckpointError(
+                    "The checkpoint has two rows for the same client. Delete it to resume from an earlier one."
+                )
+            self.owner_N[ids] = i
+        self.keeps_rows = bool(files)
+
+    def reaches(self, url: str, token: str) -> bool:
+        """Return whether actors on other nodes have rows, and all see the run's folder that has this owner's token."""
+        if not self.keeps_rows or all(self.pool.near) or not self._may_reach_storage:
+            return False
+        calls = [self.actors[i].find_storage_obstacle.remote(url, token) for i in self.pool.present]
+        try:
+            obstacle = max(self.pool.get(calls))
+        except LOST as error:
+            raise self._replace_dead(error) from None
+        self._may_reach_storage = not obstacle
+        if obstacle and url.partition("://")[0] in EXTRAS:
+            warnings.warn(
+                f"A client actor cannot use {url}: {obstacle}. So the rows that clients keep pass through the "
+                "coordinator's disk for each checkpoint. To avoid that, give all nodes access to the storage.",
+                InfrastructureWarning,
+                stacklevel=2,
+            )
+        return not obstacle
+
+    def upload_rows(self, url: str) -> list[RowFile]:
+        """Let all actors write their rows into the checkpoint's folder behind a URL, at the same time.
+
+        Raises:
+            StorageError: the storage refuses. No actor is writing any more.
+        """
+        holders = np.unique(self.owner_N[self.owner_N >= 0])
+        calls = [
+            self.actors[i].upload_rows.remote(url, f"rows-{k}.safetensors") for k, i in enumerate(holders)
+        ]
+        try:
+            self.pool.get([self.actors[i].pid.remote() for i in holders])  # answered after the uploads
+            return self.pool.get(calls)
+        except LOST as error:
+            raise self._replace_dead(error) from None
+
+    def download_rows(self, files: list[RowFile]) -> bool:
+        """Let the actors load a checkpoint's rows from behind a URL; return False if they cannot, or need not."""
+        if all(self.pool.near) or not self._may_reach_storage:
+            return False
+        try:
+            self._load(files, lambda i, own: self.actors[i].download_rows.remote(own))
+        except (CheckpointError, OSError):  # the coordinator then tries, and finds out what is wrong
+            return False
+        return True

@@ -1,0 +1,37 @@
+"""Does for the user's code what Python does at its exit, in processes that wait for more work or that Ray kills."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import ray
+from ray.exceptions import RayError
+
+from raysim._actors.snapshot.snapshot import has_own_code
+from raysim._core.machine import open_files
+
+PATIENCE = 10.0  # seconds for exit handlers
+
+
+def flush_files() -> None:
+    """Flush all open files, if the job has code of the user's."""
+    if has_own_code():
+        open_files.flush_all()
+
+
+def finish() -> None:
+    """Run the exit handlers of an actor that is about to be killed, and complete its files."""
+    if not has_own_code():
+        return
+    atexit.unregister(ray.shutdown)  # the caller waits for an answer
+    atexit._run_exitfuncs()
+
+
+def call_in(actors: Iterable[Any], function: Callable[[], None]) -> None:
+    """Call one of these functions in actors, and wait a little for those that are alive."""
+    with contextlib.suppress(RayError, ValueError):  # the cluster is gone
+        calls = [actor.__ray_call__.remote(lambda _: function()) for actor in actors]
+        ray.wait(calls, num_returns=len(calls), timeout=PATIENCE)

@@ -1,0 +1,204 @@
+"""Lets a program's own code run on workers of this machine, as long as the program cannot tell the difference.
+
+A worker compares the code's variables before it stores anything. If one has changed, the worker ends as if it had
+crashed. The job's process then repeats the call, and so makes the change itself.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib
+import io
+import os
+import pickle
+import re
+import sys
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Sequence
+from types import FunctionType
+from typing import Any, NoReturn
+
+import torch
+
+from raysim._actors.snapshot import print_forwarding, snapshot, variable_paths
+from raysim._actors.snapshot.change_detection import Checksums
+from raysim._clients.hardware import global_generators
+from raysim._coordinator import call_context
+from raysim._coordinator.listeners import heartbeat
+from raysim._core.files import job_input_cache
+from raysim._core.user_code import import_paths
+from raysim._core.user_code.sources import is_imported
+from raysim._experiment import config
+from raysim._experiment.simulation import Simulation
+
+SHARE = 0.01  # of a run's time that comparisons between its checkpoints take
+_GLOBAL_HOOKS = re.compile(r"torch\.nn\..*\._global_\w+_hooks")
+
+
+class MustStay(Exception):
+    """The job cannot use workers, for the reason in the message."""
+
+
+class FailedOnWorker(Exception):
+    """A call has raised an error, which it may not raise in the job's own process."""
+
+
+def parts_of_program(experiments: Sequence[Simulation]) -> dict[str, Any]:
+    """Return the code and objects that the calling program has put into experiments, by unique names."""
+    if import_paths.is_command():
+        return {}
+    found: dict[int, tuple[str, Any]] = {}
+    for sim in experiments:
+        for part in config.own_parts(sim):
+            field = part.where.partition(".")[0].partition("[")[0]
+            if field != "loggers":
+                found[id(getattr(sim, field))] = field, getattr(sim, field)
+    return {f"{field} (part {number})": value for number, (field, value) in enumerate(found.values(), 1)}
+
+
+class Guard:
+    """Watches the program's parts of some experiments from now on, and wraps calls for workers."""
+
+    def __init__(self, experiments: Sequence[Simulation]) -> None:
+        self._parts = parts_of_program(experiments)
+        self._checksums = Checksums(self._parts, snapshot.current_sources())
+        # A worker loads these once, so it recognises them in later calls, and reuses what it has prepared.
+        things = [part.thing for sim in experiments for part in config.own_parts(sim.replaced(loggers=()))]
+        self._shared = {id(each): each for each in (*self._parts.values(), *things)}
+        self._pickled = b""
+
+    def require_movable(self) -> None:
+        """Pickle the parts for workers, or raise ``MustStay``."""
+        if self._checksums.obstacle:
+            raise MustStay(self._checksums.obstacle)
+        if name := self._checksums.find_change():
+            raise MustStay(f"your code changes {name}")
+        modules = [name for name in snapshot.current_sources().files if name in sys.modules]
+        for name in modules:
+            if not is_imported(name):
+                raise MustStay(f"an import of {name} starts the job")
+        self._pickled = _pickle((self._shared, self._parts, modules), {})
+
+    def wrap(self, function: Callable[[], Any]) -> Callable[[], Any]:
+        """Return a call for a worker, or raise ``MustStay``."""
+        pickled = _pickle(function, self._shared)
+        return functools.partial(
+            _call_guarded, self._pickled, pickled, _torch_settings(), print_forwarding.log_levels()
+        )
+
+
+def find_patch() -> str:
+    """Return the name of a place in raysim or torch where the program has put a function; workers would lack it."""
+    for name, value in _members_of_libraries():
+        if type(value) is FunctionType and import_paths.is_own_file(value.__code__.co_filename):
+            return name
+        if type(value) in (dict, OrderedDict) and value and _GLOBAL_HOOKS.fullmatch(name):
+            return name
+    return ""
+
+
+def _members_of_libraries() -> Iterator[tuple[str, Any]]:
+    for name, module in list(sys.modules.items()):
+        # What schedules the job runs only in this process.
+        if name.partition(".")[0] in ("raysim", "tuning", "torch") and ".runtime.jobs." not in name:
+            for key, value in list(getattr(module, "__dict__", {}).items()):
+                yield f"{name}.{key}", value
+                if issubclass(type(value), type) and value.__module__ == name:
+                    yield from ((f"{name}.{key}.{member}", each) for member, each in vars(value).items())
+
+
+def _torch_settings() -> dict[str, Any]:
+    """Return what the snapshot does not send. A report of anomaly detection is of use only in the program's process."""
+    return {"torch's anomaly detection": torch.is_anomaly_enabled()}
+
+
+def _pickle(value: Any, shared: dict[int, Any]) -> bytes:
+    from raysim._actors.pickler import Pickler  # imports Ray
+
+    inputs = job_input_cache.CURRENT.get()
+
+    class Sender(Pickler):
+        def persistent_id(self, obj: Any) -> Any:
+            return id(obj) if id(obj) in shared else super().persistent_id(obj)
+
+        def reducer_override(self, obj: Any) -> Any:
+            return (inputs and inputs.arrays.reduce(obj)) or super().reducer_override(obj)
+
+    file = io.BytesIO()
+    try:
+        Sender(file, {}, snapshot.place_finder()).dump(value)
+    except Exception as error:  # from the objects' own code
+        raise MustStay(f"the experiment cannot be pickled ({error})") from None
+    return file.getvalue()
+
+
+# ---- on a worker -----------------------------------------------------------------------------------------------------
+
+
+class _Receiver(pickle.Unpickler):
+    shared: dict[int, Any]
+
+    def persistent_load(self, pid: Any) -> Any:
+        """Return an object of a module, or one that all calls share."""
+        return variable_paths.value_at(tuple(pid)) if isinstance(pid, list) else self.shared[pid]
+
+
+@functools.lru_cache(maxsize=1)
+def _load_once(common: bytes) -> Any:
+    return _Receiver(io.BytesIO(common)).load()
+
+
+def _call_guarded(common: bytes, pickled: bytes, settings: dict[str, Any], levels: dict[str, int]) -> Any:
+    receiver = _Receiver(io.BytesIO(pickled))
+    try:
+        receiver.shared, parts, modules = _load_once(common)
+        for name in modules:
+            importlib.import_module(name)
+        function = receiver.load()
+    except (Exception, SystemExit) as error:  # from the objects' own code
+        _give_up(f"other processes cannot load the experiment ({error})")
+    for name in [*snapshot.unlike_variables(), *dict(settings.items() - _torch_settings().items())]:
+        _give_up(f"{name} differs in other processes")
+    with (
+        print_forwarding.relay_output(call_context.send_to_job, levels),
+        _watch_variables(parts | {"the experiment": function}),
+    ):
+        try:
+            return function()
+        except Exception as error:
+            raise FailedOnWorker(repr(error)) from None
+
+
+@contextlib.contextmanager
+def _watch_variables(values: dict[str, Any]) -> Iterator[None]:
+    checksums = Checksums(values, snapshot.current_sources())
+    if checksums.obstacle:
+        _give_up(checksums.obstacle)
+    generators = global_generators.state()
+    due = 0.0
+
+    def compare(is_storing: bool) -> None:
+        nonlocal due
+        begin = time.monotonic()
+        if not is_storing and begin < due:
+            return
+        if name := checksums.find_change():
+            _give_up(f"your code changes {name}")
+        if is_storing and global_generators.state() != generators:  # within a round, they are seeded
+            _give_up("your code changes a global random generator")
+        due = begin + (time.monotonic() - begin) / SHARE
+
+    heartbeat.CHECKS.append(compare)
+    try:
+        yield
+    finally:
+        heartbeat.CHECKS.remove(compare)
+        compare(is_storing=True)
+
+
+def _give_up(why: str) -> NoReturn:
+    """An exception would let the run write to its folder."""
+    call_context.send_to_job(call_context.Answer(error=MustStay(why)))
+    os._exit(0)

@@ -1,0 +1,38 @@
+"""Execution forms: one class for each way to compute local training. Their results agree within rounding.
+
+backend.py        the interface, and the common path of training; gradients.py is its half that steps use
+local_step.py     one local step; gradient_accumulation.py takes its examples in several batches
+loop.py           one client after another, by autograd; client_batches.py has its batches, per_tensor_step.py its steps
+stacked.py        all clients at once, by ``vmap``; stacked_loss.py does so for a rule's loss
+inplace.py        chains of linear layers, with gradients written directly into parameters or momentum
+fused.py          small networks, client by client, in the Numba loops of ``_clients/numba_kernels``
+compiled.py       all clients at once, compiled by ``torch.compile``
+dpsgd.py          DP-SGD: noise, and clipped gradients of single examples (``_clients/dpsgd``)
+user_training.py  one client after another, by the user's torch optimiser or training function
+                  (``_clients/user_training``)
+plain_module.py   the same form for raysim's optimisers, if a network needs plain copies
+
+``_clients/execution.py`` chooses the form.
+"""
+
+from raysim._clients.backends.backend import Form
+from raysim._clients.backends.compiled import Compiled
+from raysim._clients.backends.dpsgd import Private
+from raysim._clients.backends.fused import Fused
+from raysim._clients.backends.inplace import InPlace
+from raysim._clients.backends.loop import Loop
+from raysim._clients.backends.plain_module import Plain
+from raysim._clients.backends.stacked import Stacked
+from raysim._clients.backends.user_training import Own
+
+FORMS: dict[str, type[Form]] = {
+    "loop": Loop,
+    "stacked": Stacked,
+    "inplace": InPlace,
+    "fused": Fused,
+    "compiled": Compiled,
+    "private": Private,
+}
+"""The forms by their names in ``Execution.form``. ``Local`` decides on ``Private``. "own" is ``Own`` or ``Plain``."""
+
+__all__ = ["FORMS", "Compiled", "Form", "Fused", "InPlace", "Loop", "Own", "Plain", "Private", "Stacked"]

@@ -1,0 +1,121 @@
+"""Take an optimiser's step in a row piece by piece, from the gradients of its parameters as autograd returns them.
+
+Joining all gradients into a row would take a pass over memory, and a second vector. So a large parameter is a piece of
+its own, whose gradient is used where it is. Small ones are joined, since every piece takes some calls of torch.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+
+import torch
+from torch import Tensor
+
+from raysim._clients.backends.local_step import finish_gradient
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.training.local_training import LocalStep
+from raysim._clients.training.per_layer_optimizer import ByLayer
+from raysim._core.optimizer import Rows
+from raysim._core.optimizer_calls import (
+    call_update,
+)
+
+LARGE = 1 << 15
+LARGE_ON_GPUS = 1 << 20
+"""Numbers in a parameter from which copying its gradient takes longer than the calls for another piece."""
+
+
+class Pieces:
+    """The pieces of a network's rows, with memory for the gradients of those that are joined.
+
+    Args:
+        network: the network.
+        whole: make a single piece, for an optimiser that needs the whole row.
+    """
+
+    def __init__(self, network: NetworkFunction, whole: bool) -> None:
+        sizes = network.sizes
+        least = LARGE if network.device.type == "cpu" else LARGE_ON_GPUS
+        self._hooked = bool(network.hooked)
+        self._trained = network.P - network.statistics
+        self._large = [] if whole else [i for i, size in enumerate(sizes) if size >= least]
+        self._small = [i for i in range(len(sizes)) if i not in self._large]
+        cuts = sorted({0, len(sizes), *self._large, *(i + 1 for i in self._large)})
+        begins = list(itertools.accumulate(sizes, initial=0))
+        self._columns = [slice(begins[a], begins[b]) for a, b in itertools.pairwise(cuts)]
+        self._joined: list[Tensor | None] = []
+        self._places: list[Tensor] = []  # of the small gradients in ``_joined``
+        for a, b in itertools.pairwise(cuts):
+            joined_1P = None if a in self._large else torch.empty(1, sum(sizes[a:b]), device=network.device)
+            self._joined.append(joined_1P)
+            if joined_1P is not None:
+                self._places += map(Tensor.view, joined_1P[0].split(sizes[a:b]), network.shapes[a:b])
+
+    def of(self, x_1P: Tensor, state: Rows) -> list[tuple[Tensor, Rows, Rows]]:
+        """Return for each piece its part of a row, its part of the state, and the state that is not cut."""
+        if len(self._columns) == 1:
+            return [(x_1P, state, {})]
+        wide = [name for name, rows in state.items() if rows.shape == x_1P.shape]
+        others = {name: rows for name, rows in state.items() if name not in wide}
+        return [
+            (x_1P[:, part], {name: state[name][:, part] for name in wide}, others) for part in self._columns
+        ]
+
+    def update(
+        self, pieces: list[tuple[Tensor, Rows, Rows]], gradients: Sequence[Tensor], step: LocalStep
+    ) -> None:
+        """Take a step in what ``of`` returned, with a gradient for each tensor of the row; these may be overwritten."""
+        if self._small:
+            torch._foreach_copy_(self._places, [gradients[i] for i in self._small])
+        large = iter(_writable([gradients[i] for i in self._large], self._hooked))
+        grads = [next(large) if joined is None else joined for joined in self._joined]
+        finish_gradient(step, [x for x, _, _ in pieces], grads, self._trained)
+        for (x, state, others), grad, part in zip(pieces, grads, self._columns, strict=True):
+            # Every piece must find a step counter as it was before the step.
+            if part is not self._columns[-1]:
+                others = {name: rows.clone() for name, rows in others.items()}
+            call_update(step.optimizer, x, grad, state | others if others else state, step.lr)
+
+
+class LayerPieces:
+    """As ``Pieces``, for settings by layer: the optimiser has its own parts, and takes the gradients as they are.
+
+    Args:
+        network: the network.
+        optimizer: the settings.
+    """
+
+    def __init__(self, network: NetworkFunction, optimizer: ByLayer) -> None:
+        self._hooked = bool(network.hooked)
+        self._optimizer = optimizer
+
+    def of(self, x_1P: Tensor, state: Rows) -> tuple[list[Tensor], list[tuple[list[Tensor], Rows]]]:
+        """Return views of each parameter, and the optimiser's parts."""
+        return [x_1P[:, part] for part in self._optimizer.columns], self._optimizer.cut(x_1P, state)
+
+    def update(
+        self,
+        pieces: tuple[list[Tensor], list[tuple[list[Tensor], Rows]]],
+        gradients: Sequence[Tensor],
+        step: LocalStep,
+    ) -> None:
+        """See ``Pieces.update``."""
+        views, parts = pieces
+        optimizer = self._optimizer
+        grads = _writable(gradients[: len(views)], self._hooked)
+        joined = finish_gradient(step, views, grads, optimizer.columns[-1].stop, optimizer.join_gradients)
+        optimizer.take(parts, joined, step.lr)
+
+
+def _writable(gradients: Sequence[Tensor], hooked: bool) -> list[Tensor]:
+    """Return gradients as rows that share no memory.
+
+    Autograd returns one tensor for both parameters of a sum, and a hook may keep the one that it has seen.
+    """
+    memories = [g.untyped_storage().data_ptr() for g in gradients]
+    shared = hooked or len(set(memories)) < len(memories)
+    return [
+        (g.clone(memory_format=torch.contiguous_format) if shared else g.contiguous()).view(1, -1)
+        for g in gradients
+    ]

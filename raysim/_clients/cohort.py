@@ -1,0 +1,951 @@
+"""The clients' side of a rule: a block of clients, wherever they run.
+
+A rule's client function receives a ``Cohort`` and the shared values that the rule passed, and returns a row for each
+client, [C, P]. raysim's own do not write to shared tensors; the user's get copies.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+import warnings
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any, cast
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from raysim import old_names
+from raysim._clients.backends import gradient_accumulation
+from raysim._clients.backends.local_step import step_gradient
+from raysim._clients.backends.stacked_loss import form_for_loss
+from raysim._clients.batch_norm_statistics import BlockStatistics
+from raysim._clients.batches import Batches, own_positions, whole
+from raysim._clients.broadcast_table import Table
+from raysim._clients.client_kinds import Kinds
+from raysim._clients.client_state import ClientState
+from raysim._clients.datasets.epoch_position import order_keys, steps_before
+from raysim._clients.datasets.shared_examples import ExampleSequences
+from raysim._clients.dpsgd.poisson_batch import GRADIENTS, Lots, Sampler
+from raysim._clients.hardware.global_generators import has_own_code
+from raysim._clients.neural_network import buffers_and_frozen_weights
+from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.classifier_outputs import Scores
+from raysim._clients.neural_network.client_view import find_head, head_names
+from raysim._clients.neural_network.copying import copy_network, move
+from raysim._clients.optimizer_formulas import needs_loss
+from raysim._clients.public_examples import PublicExamples
+from raysim._clients.regularisers import Pull, Term
+from raysim._clients.round_plan import RoundPlan, Shards
+from raysim._clients.row_layout import Layout
+from raysim._clients.rows.neighbours import Neighbours, SentRows
+from raysim._clients.rule_loss import RuleLoss, RuleValues, for_block
+from raysim._clients.skipped_work import IDLE, skipping_clients
+from raysim._clients.training.forward_passes import label_counts, outputs_on, sums_over_examples
+from raysim._clients.training.local_training import (
+    LocalStep,
+    LocalTraining,
+    Models,
+    coefficient,
+    state_name,
+    weighted_sum,
+)
+from raysim._clients.training.per_layer_optimizer import by_layer_in, with_layers
+from raysim._clients.training.per_row_hyperparameters import cut
+from raysim._clients.training.phases import Given, Phase, frozen_columns, given_inputs, require_waiting
+from raysim._clients.user_client_function import OwnFunction, train_some, undo_gradient
+from raysim._clients.work_counts import FORWARD, Extra, Work
+from raysim._clients.worker import Host
+from raysim._core import streams
+from raysim._core.local_training import Local
+from raysim._core.machine import large_vectors
+from raysim._core.optimizer import Optimizer
+from raysim._core.optimizer_calls import (
+    is_users,
+    state_to_keep,
+)
+from raysim._core.plugin import ConfigError, Schedule, counts_steps
+from raysim._core.user_training import UNKNOWN_STEP_SIZE
+from raysim._core.warning_categories import TrainingWarning
+
+ONE_STEP_SIZE = (
+    "{} needs one learning rate for all layers, but Local.layers gives some their own. Set only weight_decay by "
+    "layer, or use a rule that only needs the clients' updates, such as Averaging."
+)
+UNCOUNTED = (
+    "This rule computes with Cohort.data or Cohort.module, which takes no simulated time and adds nothing to "
+    "examples_seen. Say what clients compute, as in cohort.count(trainings=1) or cohort.count(passes=1 / 3)."
+)
+UNPROTECTED = (
+    "This rule or selection uses {}, which Local.privacy does not protect: only the gradients of local steps are "
+    "private. Use a rule that needs nothing else, such as Averaging, FedProx or Scaffold with option 'II'."
+)
+
+
+class Cohort:
+    """One block of this round's clients, as a client function receives it. ``Clients`` stands for all of them.
+
+    Args:
+        host: their data, network and memory.
+        plan: the worker's part of the round.
+        begin: first of the block's clients in the plan.
+        end: one past the last.
+        measure: only measure, without changing the rows that clients keep.
+        begun_S: see ``Exchange.statistics_S``.
+        state: the rows that they keep; None for those under their ids.
+        exchange: see ``Exchange.number``. Private gradients have other noise in each.
+        latest_S: see ``Exchange.latest_S``.
+
+    Attributes:
+        round: this round, from 0.
+        ids_C: the clients' numbers, [C].
+        weight_C: their weights in this exchange, [C].
+        state: the rows that these clients keep from round to round, a ``ClientState``.
+        measure: True in an exchange that only measures.
+    """
+
+    workspace = old_names.Attribute("host")
+
+    def __init__(
+        self,
+        host: Host,
+        plan: RoundPlan,
+        begin: int,
+        end: int,
+        measure: bool = False,
+        begun_S: Tensor | None = None,
+        state: ClientState | None = None,
+        exchange: int = 0,
+        latest_S: Tensor | None = None,
+    ) -> None:
+        self.host = host
+        self.layout = host.layout
+        self.plan = plan
+        self.begin = begin
+        self.measure = measure
+        self.round = plan.round
+        self.ids_C = plan.ids_C[begin:end]
+        self.weight_C = plan.weight_C[begin:end]
+        self.state = ClientState(host.rows, self.ids_C, measure) if state is None else state
+        self.tasks = plan.tasks.of(slice(begin, end))
+        self.work = Work()
+        self._by_layer = by_layer_in(host.local.optimizer) if host.local.layers else None
+        self.step = self._local_step()
+        self._begun_S = begun_S
+        self._latest_S = latest_S
+        self.exchange = exchange
+        self.own: OwnFunction | None = None  # if the client function is the user's
+        self._sampler: Sampler | None = None
+        self.reports: dict[str, Tensor] = {}
+        self.bits_C: Tensor | None = None  # set by client functions that encode their own messages
+        self._step_losses: Tensor  # sum and count, over steps of which a rule takes gradients
+        self._steps_seen: set[int] = set()
+        self._trains = self._declared = False
+        self._part = ""  # names the training in progress in keys, unless it begins the round's steps
+        self._deliveries: list[Callable[[tuple[Tensor, ...]], Any]] = []
+
+    def __len__(self) -> int:
+        return len(self.ids_C)
+
+    @functools.cached_property
+    def running(self) -> BlockStatistics:
+        """Follows the running statistics of batch normalisation in this exchange."""
+        return BlockStatistics(self.layout, self.state, self._begun_S, self._latest_S)
+
+    @property
+    def trains(self) -> bool:
+        """True if these clients have trained locally, and not only computed gradients."""
+        return self._trains
+
+    @property
+    def P(self) -> int:
+        """Length of a row: the number of parameters that clients and server share."""
+        return self.layout.P
+
+    @property
+    def kinds(self) -> Kinds | None:
+        """The kinds of client; None if all have the same network."""
+        return self.host.kinds
+
+    @property
+    def kind(self) -> int:
+        """The kind of all clients in this block, from 0. Rows, names and shapes are those of its network."""
+        return self.host.kind
+
+    @property
+    def layers(self) -> Layout | None:
+        """The layout of rows if layers stay with each client (``Simulation.keep``); None if all are shared."""
+        return self.layout if self.layout.personal else None
+
+    @property
+    def statistics(self) -> int:
+        """Number of running statistics, which are the last columns of a row and have no gradient."""
+        return self.layout.statistics
+
+    @property
+    def names(self) -> list[str]:
+        """Names of the shared parameters as in the network's ``state_dict``, in the order in which a row holds them."""
+        return self.layout.names
+
+    @property
+    def shapes(self) -> list[torch.Size]:
+        """Shapes of the shared parameters, in the order of ``names``."""
+        return self.layout.shapes
+
+    @property
+    def trained_shapes(self) -> list[torch.Size]:
+        """Shapes of the shared parameters that have a gradient."""
+        return self.layout.trained_shapes
+
+    @property
+    def head_names(self) -> list[str]:
+        """Names of the parameters of the head, which is the last ``nn.Linear`` that the network calls."""
+        return head_names(self.host.network)
+
+    @property
+    def scores(self) -> Scores:
+        """What the network's outputs are, as for ``Net.scores``."""
+        return find_head(self.host.network).scores
+
+    @property
+    def kept_names(self) -> list[str]:
+        """Names of the parameters that stay with each client (``Simulation.keep``)."""
+        return [name for name in self.host.network.names if name not in self.names]
+
+    @property
+    def classes(self) -> int:
+        """Number of classes, tokens or target columns of the data."""
+        return self.host.classes
+
+    def split(self, rows: Tensor) -> dict[str, Tensor]:
+        """Views [..., *shape] of each parameter in a row [P] or in rows [C, P], by name. They may be written."""
+        return self.layout.split(rows)
+
+    def module(self, x_P: Tensor, client: int = 0) -> nn.Module:
+        """A new copy of the network with these parameters, in evaluation mode. Frozen parameters are not copied.
+
+        Args:
+            x_P: the shared parameters.
+            client: position in the block of the client whose own layers it has, with ``Simulation.keep``.
+        """
+        self._by_hand()
+        module = move(copy_network(self.host.module, share_frozen=True), self.device)
+        whole_P = self.layout.whole(x_P, self.state).expand(len(self), -1)[client]
+        buffers_and_frozen_weights.load(module, self.host.network.split_row(whole_P))
+        return module.eval()
+
+    def trained(self, rows: Tensor) -> Tensor:
+        """A view of rows without running statistics, for lengths, angles and distances."""
+        return self.layout.trained(rows)
+
+    @property
+    def total(self) -> int:
+        """Number of clients in the experiment."""
+        return self.host.examples.shards.number
+
+    @property
+    def seed(self) -> int:
+        """Seed of the experiment."""
+        return self.host.seed
+
+    @property
+    def device(self) -> torch.device:
+        """The device that holds the rows."""
+        return self.host.device
+
+    @property
+    def local(self) -> Local:
+        """The settings of local training."""
+        return self.host.local
+
+    @property
+    def lr(self) -> Any:
+        """Learning rate of local training in this round: a number, or a column [C, 1].
+
+        Under a schedule by step it is the mean of each client's learning rates.
+
+        Raises:
+            ConfigError: layers have learning rates of their own, or only the user's code knows them.
+        """
+        self.require_one_step_size()
+        return self.step.lr
+
+    def require_one_step_size(self) -> None:
+        """Raise ConfigError if layers have learning rates of their own, or only the user's code knows them."""
+        local = self.host.local
+        if local.is_own and (local.train or local.scheduler or math.isnan(self.plan.lr)):
+            raise ConfigError(UNKNOWN_STEP_SIZE)
+        if self._by_layer and not self._by_layer.one_step_size:
+            raise ConfigError(ONE_STEP_SIZE.format("This rule"))
+
+    def _local_step(self, phase: Phase | None = None) -> LocalStep:
+        """The step of ``Local``, with the learning rates of these clients."""
+        local = self.host.local
+        plan = self.plan
+        version_C = self.tasks.version_C
+        rate = local.optimizer.lr
+        layers = self._by_layer
+        step = LocalStep.of(local, plan.lr, self.device)
+        several = layers is not None and not layers.one_step_size
+        by_version = version_C is not None and isinstance(rate, Schedule)
+        if not len(self) or not (several or by_version or counts_steps(rate)):
+            return step
+        steps_C = self.steps_C if phase is None else phase.steps_of(self.host, self.ids_C)
+        stretch = self.host.examples.shards.stretch(local, plan.pace)
+        round_C = np.full(len(self), self.round) if version_C is None else version_C
+        if layers and several:  # the factors are the learning rates themselves, since any of these may be 0
+            sizes_CKG = stretch.of_clients([g.optimizer.lr for g in layers.groups], round_C, steps_C)
+            return replace(step, lr=1.0, factor_CKG=sizes_CKG * [g.lr_factor for g in layers.groups])
+        if version_C is not None:
+            means = {round: stretch.mean(rate, round) for round in set(version_C.tolist())}
+            step = replace(step, lr=coefficient(np.array([means[r] for r in version_C]), self.device))
+        if counts_steps(rate) and steps_C.max() > 1:
+            step = replace(step, factor_CKG=stretch.factors(rate, round_C, steps_C))
+        return step
+
+    @property
+    def _objective_gradients(self) -> int:
+        """Gradients that the objective computes for a batch, in addition to that of its loss."""
+        objective = self.host.local.objective
+        return objective.gradients if objective else 0
+
+    @property
+    def steps_C(self) -> np.ndarray:
+        """Number of local steps of each client in this round."""
+        if self.tasks.steps_C is not None:
+            return self.tasks.steps_C
+        return self.host.local.steps_of(self.host.examples.shards.sizes_N[self.ids_C])
+
+    @property
+    def relative_size_C(self) -> np.ndarray:
+        """Each client's number of examples, relative to the mean over all clients of the experiment."""
+        sizes_N = self.host.examples.shards.sizes_N
+        return sizes_N[self.ids_C] / sizes_N.mean()
+
+    def key(self, purpose: str) -> Tensor:
+        """A random key for each client, [C], for one purpose in this round. ``streams`` draws numbers from keys."""
+        return self._key_on_cpu(purpose).to(self.device)
+
+    def _key_on_cpu(self, purpose: str) -> Tensor:
+        purpose = f"{purpose}{self._part}" if self._part else purpose
+        return self.host.keys_on_cpu(self.round, self.ids_C, self.tasks, purpose)
+
+    # ---- what clients compute --------------------------------------------------------------------------------
+
+    def train(
+        self,
+        start: Tensor,
+        *,
+        term: Term | None = None,
+        pull: Pull | None = None,
+        inplace: bool = False,
+        lr: float | None = None,
+        optimizer: Optimizer | None = None,
+        steps: int | range | None = None,
+        only: str | Sequence[str] | None = None,
+        epochs: int | None = None,
+        on: Given | None = None,
+        loss: RuleLoss | None = None,
+        where: Tensor | np.ndarray | None = None,
+    ) -> Tensor:
+        """Train locally and return the trained rows, [C, P], which may be changed.
+
+        Args:
+            start: where clients start, one row [P] for all or rows [C, P].
+            term: a ``Term`` that is added to every client's loss.
+            pull: a move towards a point after every step.
+            inplace: train in the rows ``start`` themselves.
+            lr: learning rate, or its mean under a schedule by step; None for ``self.lr``.
+            optimizer: replaces the local optimiser, but not its learning rate. Its fields may be rows [C, ...].
+            steps: take only these of the round's steps, with their batches and learning rates. The optimiser continues
+                from the steps before only with ``Local.keep_state``. A number takes so many steps on new batches.
+            only: names or patterns, such as ``head.*``, of the parameters that move; None for all.
+            epochs: train for so many epochs on new batches, whatever the length of ``Local``.
+            on: inputs [N, ...] and targets [N, ...] on which all clients train, in place of their own examples.
+            loss: a ``parts.loss`` in place of the experiment's. Its passes through networks take simulated time.
+            where: the clients that train, bool [C]. The others stay as they are, and their work is not counted.
+        """
+        part = Phase.of(self.host, self.tasks, epochs, steps, on)
+        step = self._in_phase(self._step(optimizer, lr, term, pull), part, only)
+        step = self._with_loss(step, loss)
+        before_CS = self.running.before(start)
+        start = self.running.continue_from(start, inplace)
+        begin = self.layout.whole(start, self.state)
+        x_CP = self._train(begin, step, into=begin if inplace else None, part=part, where=where)
+        x_CP = self.layout.store(x_CP, self.state)
+        if not inplace or before_CS is not None:
+            self.running.trained(start, x_CP, before_CS)
+        return start.copy_(x_CP) if inplace and x_CP is not start else x_CP
+
+    def update(
+        self,
+        start: Tensor | Table,
+        *,
+        term: Term | None = None,
+        lr: float | None = None,
+        optimizer: Optimizer | None = None,
+        weight_C: Tensor | None = None,
+        steps: int | None = None,
+        only: str | Sequence[str] | None = None,
+        epochs: int | None = None,
+        on: Given | None = None,
+        loss: RuleLoss | None = None,
+        where: Tensor | np.ndarray | None = None,
+    ) -> Tensor:
+        """Train locally and return the change, ``train(start) - start``, which takes fewer passes over memory.
+
+        The change of running statistics is zero, except in models that clients keep.
+
+        Args:
+            start: where clients start: one row [P] for all, rows [C, P], or a table with a row for each.
+            term: as for ``train``.
+            lr: as for ``train``.
+            optimizer: as for ``train``.
+            weight_C: return the sum of the rows with these weights, [P]. The engine passes them to client functions
+                that have this keyword too.
+            steps: as for ``train``.
+            only: as for ``train``.
+            epochs: as for ``train``.
+            on: as for ``train``.
+            loss: as for ``train``.
+            where: as for ``train``.
+        """
+        part = Phase.of(self.host, self.tasks, epochs, steps, on)
+        step = self._in_phase(self._step(optimizer, lr, term), part, only)
+        step = self._with_loss(step, loss)
+        if self._trains and isinstance(start, Tensor) and start.data_ptr() == self.host.buffer(1).data_ptr():
+            start = start.clone()  # the result of the last training, which this one overwrites
+        if weight_C is not None and self.layout.plain and where is None:
+            if part is None and not self.steps_C[0]:  # the first takes the most
+                return weight_C.new_zeros(self.P)
+            models = Models(start, self._row_of(start)) if isinstance(start, Table) else start
+            return self._train(models, step, change=True, weight_C=weight_C, part=part)
+        train = functools.partial(self._train, step=step, part=part, where=where)
+        start = self.of(start) if isinstance(start, Table) else start
+        change_CP = self.running.update(start, lambda begin: self.layout.change(train, begin, self.state))
+        return change_CP if weight_C is None else weighted_sum(change_CP, weight_C)
+
+    @torch.no_grad()
+    def _train(
+        self,
+        start: Tensor | Models,
+        step: LocalStep,
+        into: Tensor | None = None,
+        change: bool = False,
+        weight_C: Tensor | None = None,
+        part: Phase | range | None = None,
+        where: Tensor | np.ndarray | None = None,
+    ) -> Tensor:
+        """Train whole models, in the host's buffer or in ``into``, and report; see ``LocalTraining``."""
+        host = self.host
+        local = self.host.local
+        optimizer = step.optimizer
+        skips_C = self._find_skipping_clients(where)
+        kept = self._optimizer_state(step, start) if local.keep_state else None
+        x_CP = self._memory_to_train_in(is_summed=weight_C is not None) if into is None else into
+        phase = part if isinstance(part, Phase) else None
+        steps = part if isinstance(part, range) else None
+        if phase:
+            phase.require_targets(host, has_loss=step.loss is not None)
+            self._part = f" in phase {len(self.work.extra)} of exchange {self.exchange}"
+        batches = self._batches_of(phase) if phase else self.batches(0, len(self))
+        if step.loss or (needs_loss(optimizer) and has_own_code(optimizer)):  # they may draw from keys
+            batches.key_C = batches.key_C if phase else host.keys_on_cpu(self.round, self.ids_C, self.tasks)
+            batches.keys = batches.draws = True
+        if steps is not None:
+            self._require_steps(steps)
+            batches = batches.during(steps)
+            step = step.during(steps)
+            self._part = f" from step {steps.start}" if steps.start else ""
+        training = LocalTraining(
+            x_CP=x_CP,
+            start=start,
+            batches=batches,
+            step=step,
+            kept=kept,
+            change=change,
+            weight_C=weight_C,
+            clients=self,
+        )
+        form = host.form if optimizer is self.step.optimizer and not phase else host.form.eager_form()
+        if step.loss:
+            step.loss.values.keep_apart_from(x_CP)
+            form = form_for_loss(form, len(self))
+        reports, total_P = form.train(training) if skips_C is None else train_some(form, training, skips_C)
+        idle_CK = reports.pop(IDLE, None)
+        self._trains = True
+        self._part = ""
+        gradients = optimizer.gradients * (step.loss.passes if step.loss else 1) + self._objective_gradients
+        if phase:
+            self.work.extra += (phase.work(gradients),)
+        elif steps is None:
+            self.work.rounds += gradients
+        else:
+            self.work.train(steps, gradients)
+        if (phase.local if phase else local).steps != 0:
+            moved = self.round > 0 or all(reports[name].any() for name in optimizer.reported)
+            if not moved and local.privacy is None and (text := self._no_progress_reason(training)):
+                warnings.warn(text, TrainingWarning, stacklevel=2)
+            if self.own:
+                done = self.work.extra[-1] if phase else steps
+                self.own.count_training(done, gradients, skips_C, idle_CK, reports, self.reports)
+            self.reports |= reports
+        return x_CP if total_P is None else total_P
+
+    def _memory_to_train_in(self, is_summed: bool) -> Tensor:
+        """Return the host's buffer, unless the user's function may keep the result, or its one row becomes a sum."""
+        if self.own or (is_summed and len(self) == 1):
+            return large_vectors.empty(torch.empty(0, device=self.device), (len(self), self.host.network.P))
+        return self.host.buffer(len(self))
+
+    def _find_skipping_clients(self, where: Tensor | np.ndarray | None) -> np.ndarray | None:
+        if where is not None:
+            require_waiting(self.tasks)
+        return skipping_clients(where, len(self))
+
+    def _with_loss(self, step: LocalStep, loss: RuleLoss | None) -> LocalStep:
+        if loss is None:
+            return step
+        self.work.evaluates = True
+        whole = functools.partial(self.layout.whole, state=self.state)
+        return replace(
+            step, loss=for_block(loss, self.host.network, self.host.module, (len(self), self.P), whole)
+        )
+
+    def _in_phase(
+        self, step: LocalStep, part: Phase | range | None, only: str | Sequence[str] | None
+    ) -> LocalStep:
+        """Return a step with a phase's learning rates and frozen layers."""
+        if isinstance(part, Phase):
+            step = replace(step, factor_CKG=self._local_step(part).factor_CKG)
+        elif only is None:
+            return step
+        self.running.in_phases = True
+        return replace(step, frozen=frozen_columns(self.host.network, self.host.local, only))
+
+    def _batches_of(self, phase: Phase) -> Batches:
+        steps_C = phase.steps_of(self.host, self.ids_C)
+        key_C = self._key_on_cpu("batches")
+        if phase.given is None and (sequences := self.sequences(self._part, phase.local, steps_C)):
+            return phase.batches(self.host, self.ids_C, key_C, sequences=sequences)
+        if (
+            self.host.local.privacy is None or phase.given is not None
+        ):  # given examples are no client's secret
+            return phase.batches(self.host, self.ids_C, key_C, self._place_in(phase, steps_C))
+        lots = self.batches(0, len(self))
+        assert isinstance(lots, Lots)
+        return Lots(lots.sampler, lots.place_C, steps_C, key_C)
+
+    def _place_in(self, phase: Phase, steps_C: np.ndarray) -> tuple[np.ndarray, Tensor | None]:
+        """Return the batches that each client has had in a phase, and the keys of its orders; see ``from_batch``."""
+        if not phase.local.shuffles_across_rounds:
+            return self.round * steps_C, None
+        first_C = steps_before(self.state, np.full(len(self), self.round), steps_C, self.device, self._part)
+        return first_C, order_keys(self.seed, self.ids_C, self._part)
+
+    def _require_steps(self, steps: range) -> None:
+        """Refuse a part of the round's steps that cannot be taken alone."""
+        if self.local.train or self.local.head_steps:
+            field = "train" if self.local.train else "head_steps"
+            raise ConfigError(
+                f"This rule takes a round's steps in parts, but Local.{field} needs them all at once."
+            )
+        if steps.step != 1 or not 0 <= steps.start < steps.stop <= self.steps_C.min():
+            raise ConfigError(
+                f"Cohort.train needs consecutive steps that all clients take, got {steps}; some clients take "
+                f"{self.steps_C.min()} in a round."
+            )
+
+    def _no_progress_reason(self, training: LocalTraining) -> str:
+        """Return the reason why the optimiser moved no client, for a warning; "" if all gradients are zero."""
+        batch = training.batches.at(0)
+        start_CP = training.begin.expand(len(self), -1)[: len(batch.y_CB)].contiguous()
+        _, grad_CP = gradient_accumulation.gradient(self.host.form, start_CP, batch)
+        self.host.network.without_statistics(grad_CP)
+        return training.step.optimizer.still(grad_CP)
+
+    def _step(
+        self, optimizer: Optimizer | None, lr: float | None, term: Term | None, pull: Pull | None = None
+    ) -> LocalStep:
+        """The round's local step, with the rule's own optimiser, learning rate, term and pull."""
+        if optimizer is None and lr is None and term is None and pull is None:
+            return self.step
+        term, pull = self.layout.spread(optimizer, term, pull)
+        if lr is not None:
+            self.require_one_step_size()
+        if optimizer is not None and self._by_layer and not by_layer_in(optimizer):
+            raise ConfigError(
+                f"This rule trains with its own optimiser, {type(optimizer).__name__}, which would ignore "
+                "Local.layers. Leave layers out, or use another rule."
+            )
+        step = self.step
+        if self.own and optimizer is not None and optimizer is not step.optimizer:
+            optimizer = self.own.adopt_optimizer(optimizer, step if lr is None else None, self.P)
+        optimizer = step.optimizer if optimizer is None else with_layers(optimizer, self.layout.parameters)
+        lr = step.lr if lr is None else lr
+        return replace(step, optimizer=optimizer, lr=lr, term=term, pull=pull)
+
+    def batches(self, a: int, b: int) -> Batches:
+        """This round's batches of the block's clients a..b-1."""
+        host = self.host
+        if host.local.privacy is None:
+            return self._resume_batches(host.batches(self.plan, self.begin + a, self.begin + b), a, b)
+        key_C = host.keys_on_cpu(self.round, self.ids_C, self.tasks)
+        if self._sampler is None:
+            noise_key_C = streams.key(key_C, "private", self.exchange)
+            self._sampler = Sampler(host.local, host.examples, self.ids_C, noise_key_C)
+            # The report shares its memory with the count.
+            self.report(f"{GRADIENTS} {self.exchange}", torch.from_numpy(self._sampler.drawn_C))
+        return Lots(self._sampler, np.arange(a, b), self.steps_C[a:b], key_C[a:b])
+
+    def _resume_batches(self, batches: Batches, a: int, b: int) -> Batches:
+        """Return the batches of clients a..b-1, resumed where each one stopped if ``Local.keeps_place`` holds."""
+        host = self.host
+        if batches.sequences is not None:
+            if self._has_regular_rounds:
+                return batches
+            return batches.reading(cast("ExampleSequences", self.sequences()).of(slice(a, b)))
+        if not host.local.keeps_place:
+            return batches
+        round_C = self.tasks.rounds(self.round, len(self))
+        first_C = steps_before(self.state, round_C, self.steps_C, self.device)
+        ids_C = self.ids_C[a:b]
+        order_C = order_keys(self.seed, ids_C) if batches.filled else None
+        return batches.from_batch(host.local, host.examples.shards.start_N[ids_C], first_C[a:b], order_C)
+
+    @property
+    def _has_regular_rounds(self) -> bool:
+        """True if the round's number tells how many examples these clients have read."""
+        return self.tasks.steps_C is None and self.tasks.round_C is None
+
+    def sequences(
+        self, purpose: str = "", local: Local | None = None, steps_C: np.ndarray | None = None
+    ) -> ExampleSequences | None:
+        """What these clients read from the start of the round; None unless they share the training set.
+
+        Args:
+            purpose: names a training with epochs of its own.
+            local: its settings, if not those of the experiment.
+            steps_C: its steps, if not those of the round.
+        """
+        if self.host.examples.shards.sharing is None:
+            return None
+        local = local or self.local
+        steps_C = self.steps_C if steps_C is None else steps_C
+        sequences = self.host.sequences(local, self.round, self.ids_C, steps_C, purpose)
+        if sequences is None or self._has_regular_rounds:
+            return sequences
+        read_C = sequences.sharing.examples_per_round(local, steps_C)
+        round_C = self.tasks.rounds(self.round, len(self))
+        return replace(sequences, first_C=steps_before(self.state, round_C, read_C, self.device, purpose))
+
+    def optimizer_state(self) -> dict[str, Tensor]:
+        """The rows that the local optimiser keeps with ``Local.keep_state``, by name. They may be written.
+
+        Those with a number for each weight are [C, P]; ``trained`` gives the columns that your optimiser sees.
+        """
+        return self._optimizer_state(self.step, None)
+
+    def _optimizer_state(self, step: LocalStep, start: Tensor | Models | None) -> dict[str, Tensor]:
+        """Return the kept state. That of a new client begins at ``start``, or else at the initial model."""
+        network = self.host.network
+        optimizers = (
+            [self.step.optimizer]
+            if step.optimizer is self.step.optimizer
+            else [self.step.optimizer, step.optimizer]
+        )
+        if self.host.own_code or is_users(step.optimizer):
+            start = start.of_clients() if isinstance(start, Models) else start
+            start = network.initial().to(self.device) if start is None else start
+            states = [state_to_keep(each, start.expand(len(self), -1)) for each in optimizers]
+        else:  # the state of raysim's optimisers does not depend on the weights
+            probe = large_vectors.zeros(torch.empty(0, device=self.device), (1, network.P))
+            states = [cut(each, 0, 1).init(probe) for each in optimizers]
+        kept = {}
+        for name, first in (states[0] | states[-1]).items():
+            rows = self.state.rows(
+                f"{state_name(step.frozen)}.{name}", first.reshape(len(first), -1).squeeze(0)
+            )
+            kept[name] = rows if first.dim() == 2 else rows.view(len(self), *first.shape[1:])
+        return kept
+
+    @torch.no_grad()
+    def gradient(
+        self,
+        at: Tensor,
+        step: int | None = None,
+        *,
+        again: bool = False,
+        weight_C: Tensor | None = None,
+        augment: bool = True,
+        clip: bool = True,
+        loss: RuleLoss | None = None,
+        where: Tensor | np.ndarray | None = None,
+    ) -> Tensor:
+        """Gradient of each client's loss, [C, P]; zero for running statistics.
+
+        Layers normalise by the batch, as in training, and this updates their running statistics: in place in models
+        that clients keep, otherwise in the global model, whatever the rule does with the gradient. A step's batch
+        updates them once.
+
+        Args:
+            at: the point, one row [P] for all or rows [C, P].
+            step: use the batch of this local step of the round, with its inputs changed by the objective; zero for
+                clients that take fewer steps. None for all of the client's examples, without dropout and objective.
+            again: clients know this gradient from an earlier exchange, and compute it again only to save the
+                simulator's memory: this takes no simulated time.
+            weight_C: return the sum of the rows with these weights, [P], as for ``update``. Then ``at`` is one row.
+            augment: apply the data's augmentation to all of a client's examples too, the same throughout a round.
+            clip: limit the gradient of a step to ``Local.clip_norm``. That of all examples is never clipped.
+            loss: as for ``train``. On all examples, its random numbers are always the same.
+            where: the clients that compute it, bool [C]. The others get zeros, and their work is not counted.
+        """
+        skips_C = self._find_skipping_clients(where)
+        form = self.host.form if loss is None else form_for_loss(self.host.form, len(self))
+        if step is None:
+            self._require_unprotected("the gradient on all of a client's examples")
+            if (
+                loss is None
+                and where is None
+                and (direct := self._direct_gradient(at, weight_C, augment)) is not None
+            ):
+                self._count_pass(not again, None)
+                return direct
+            batch = replace(self._all_examples(augment), normalises=True)
+        elif (batches := self.batches(0, len(self))).active(step):
+            if loss is not None:
+                batches.key_C = self.host.keys_on_cpu(self.round, self.ids_C, self.tasks)
+                batches.keys = batches.draws = True
+            batch = replace(batches.at(step), normalises=True)
+        else:
+            self.running.without_step(at)
+            return at.new_zeros(len(self), self.P) if weight_C is None else at.new_zeros(self.P)
+        active = len(batch.y_CB)
+        at_CP, take_statistics = self.running.for_gradient(at, self._whole(at)[:active], step, again)
+        local_step = self.step if clip else replace(self.step, clip_norm=None)
+        if step is None:  # the gradient of the loss itself
+            local_step = LocalStep(self.step.optimizer, self.step.lr)
+        local_step = self._with_loss(local_step, loss)
+        loss_C, grad_CP, after_CS = step_gradient(form, at_CP, form.perturbed(at_CP, batch), local_step)
+        if skips_C is not None:
+            undo_gradient(skips_C[:active], at_CP, grad_CP, after_CS)
+        if take_statistics and after_CS is not None:
+            take_statistics(after_CS)
+        passes = local_step.loss.passes if local_step.loss else 1
+        if step is not None:
+            self._count_step(step, loss_C, again, passes, skips_C)
+        elif not again:
+            self._count_pass(passes, skips_C)
+        # Padding copies, as it must: the form overwrites its gradient in the next call.
+        shared_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
+        return shared_CP if weight_C is None else weighted_sum(shared_CP, weight_C)
+
+    def _direct_gradient(self, at: Tensor, weight_C: Tensor | None, augment: bool) -> Tensor | None:
+        """Return the gradients on all examples if the form needs no padding or no rows for them; else None."""
+        if not self.layout.plain:
+            return None
+        form = self.host.form
+        examples = self.host.examples
+        found = (
+            None
+            if augment and examples.augment
+            else form.unpadded_gradient(at, examples, self.ids_C, weight_C)
+        )
+        if found is not None or weight_C is None:
+            return found
+        return form.total_gradient(at, replace(self._all_examples(augment), normalises=True), weight_C)
+
+    def _all_examples(self, augment: bool = False) -> Batch:
+        batch = whole(self.host.examples, self.ids_C, sequences=self.sequences())
+        change = self.host.examples.augment
+        if change is None or not augment:
+            return batch
+        return replace(batch, x_CB=change(batch.x_CB, self.key("augment")))
+
+    def _count_pass(self, passes: float, skips_C: np.ndarray | None) -> None:
+        self.work.passes += passes
+        if self.own and passes:
+            self.own.skipped.in_pass(passes, skips_C)
+
+    def _count_step(
+        self, step: int, loss_C: Tensor, again: bool, passes: float, skips_C: np.ndarray | None
+    ) -> None:
+        """Count a gradient's work, and report the mean loss of the steps so far, each at the first point given."""
+        if not again:
+            self.work.take(step, passes + self._objective_gradients)
+            if self.own:
+                self.own.skipped.in_steps(range(step, step + 1), passes + self._objective_gradients, skips_C)
+        if not self._steps_seen:
+            self._step_losses = torch.zeros(2, len(self), device=self.device)
+        if step not in self._steps_seen:
+            self._steps_seen.add(step)
+            takers = (
+                slice(len(loss_C)) if skips_C is None else np.flatnonzero(~skips_C[: len(loss_C)]).tolist()
+            )
+            self._step_losses[0, takers] += loss_C[takers]
+            self._step_losses[1, takers] += 1
+        total_C, number_C = self._step_losses
+        self.report("train_loss", total_C / number_C)
+        if self.own:
+            self.own.loss_steps_C = number_C
+
+    @torch.no_grad()
+    def loss(self, at: Tensor) -> Tensor:
+        """Loss on all of each client's examples, [C], without the objective, at one row [P] or rows [C, P]."""
+        self._require_unprotected("a client's loss")
+        self._count_pass(FORWARD, None)
+        self.work.evaluates = True
+        return self.host.form.value(self._whole(at), self._all_examples())
+
+    @torch.no_grad()
+    def outputs(self, at: Tensor, x_N: Tensor) -> Tensor:
+        """Each client's outputs on given inputs, [C, N, K], in evaluation mode, at one row [P] or rows [C, P]."""
+        require_waiting(self.tasks)
+        x_N = given_inputs(self.host, x_N, "Cohort.outputs")
+        self.work.evaluates = True
+        self.work.extra += (Extra(FORWARD, epochs=1, steps=0, size=len(x_N)),)
+        return outputs_on(self.host, self._whole(at), x_N)
+
+    @torch.no_grad()
+    def sum(self, function: Callable[..., Any], at: Tensor, *values: Any) -> Any:
+        """Sum of a function over each client's training examples, [C, ...], in evaluation mode and unaugmented.
+
+        Args:
+            function: ``function(net, x_B, y_B, *values)`` returns a value for each example, [B, ...], or a tuple of
+                such. No value may depend on the other examples of its batch. Passes through networks take simulated
+                time.
+            at: the network's parameters, one row [P] for all or rows [C, P].
+            values: as for ``parts.loss``.
+        """
+        self._require_unprotected("a sum over a client's examples")
+        host = self.host
+        host.network.require_calls("Cohort.sum")
+        given = RuleValues(values, host.network, host.module, (len(self), self.P), self._whole)
+        key_C = self._key_on_cpu("sum")
+        positions = own_positions(host.examples.shards, self.ids_C, self.sequences())
+        sums, passes = sums_over_examples(host, positions, key_C, self._whole(at), function, given)
+        self._count_pass(FORWARD * passes, None)
+        self.work.evaluates = True
+        return sums
+
+    def label_counts(self) -> Tensor:
+        """Each client's number of training examples with each label, float32 [C, K]; K is 2 for a single output.
+
+        This takes no time.
+        """
+        self._require_unprotected("a client's labels")
+        positions = own_positions(self.host.examples.shards, self.ids_C, self.sequences())
+        return label_counts(self.host, positions, self.classes)
+
+    # ---- their data and messages -----------------------------------------------------------------------------
+
+    @property
+    def public(self) -> PublicExamples:
+        """The examples of ``Simulation.public``, on the clients' device: inputs ``x``, and labels ``y`` or None."""
+        return self.host.public
+
+    def held_out(self, part: str) -> Shards:
+        """The examples that clients hold out for a purpose (see ``datasets/evaluation_sets.py``)."""
+        self._require_unprotected("a client's held-out examples")
+        return self.host.examples.shards.held[part]
+
+    def data(self) -> Batch:
+        """All training examples of each client: inputs ``x_CB`` [C, B, ...] and targets ``y_CB`` [C, B, ...].
+
+        B is the size of the block's largest client. If sizes differ, the others are padded, and ``weight_CB`` [C, B] is
+        1 / n for each of a client's n examples and 0 for padding; otherwise it is None.
+        """
+        self._require_unprotected("a client's examples themselves")
+        self._by_hand()
+        batch = self._all_examples()
+        return replace(batch, x_CB=batch.x_CB.clone(), y_CB=batch.y_CB.clone()) if self.own else batch
+
+    def count(self, trainings: float = 0, passes: float = 0.0) -> None:
+        """Count what each client computes with ``data`` and ``module``, for simulated time and ``examples_seen``.
+
+        Args:
+            trainings: times that it takes the local steps of ``Local``; a fraction for a smaller network.
+            passes: forward and backward passes over all of its examples; a forward pass alone is 1 / 3.
+        """
+        if not (0 <= trainings < math.inf and 0 <= passes < math.inf):
+            raise ConfigError(
+                f"Cohort.count needs a number of trainings and a number of passes, both at least 0, got "
+                f"{trainings} and {passes}."
+            )
+        self.work.rounds += trainings
+        self.work.passes += passes
+        self.work.uncounted = ""
+        self._declared = True
+
+    def _by_hand(self) -> None:
+        self.work.evaluates = True
+        if not self._declared:
+            self.work.uncounted = UNCOUNTED
+
+    def _require_unprotected(self, what: str) -> None:
+        """Refuse to use examples outside private gradients, unless the simulator only measures."""
+        if self.host.local.privacy is not None and not self.measure:
+            raise ConfigError(UNPROTECTED.format(what))
+
+    def of(self, table: Table) -> Tensor:
+        """Each client's row of a table, [C, P]; one row [P] if the clients' tasks all have the same."""
+        row_C = self._row_of(table)
+        if not len(table.group_N):
+            return Models(table, row_C).of_clients()
+        return table.rows_GP[torch.from_numpy(row_C).to(table.rows_GP.device)]
+
+    def read_neighbours(self, sent: Table) -> Neighbours:
+        """The rows of each client and its neighbours, from the result of ``Clients.neighbours``."""
+        if not isinstance(sent, SentRows):
+            raise ConfigError(
+                f"Cohort.read_neighbours needs the result of Clients.neighbours, got {type(sent).__name__}."
+            )
+        return sent.received_by(self.ids_C)
+
+    def _row_of(self, table: Table) -> np.ndarray:
+        """Return the index of the table row that each client receives, [C]."""
+        row_C = table.group_N[self.ids_C] if len(table.group_N) else self.tasks.start_C
+        assert row_C is not None, "a table without groups is for clients whose tasks name their row"
+        return row_C
+
+    def on_delivery(self, callback: Callable[[tuple[Tensor, ...]], Any]) -> None:
+        """Call ``callback`` once the rows are sent, with the parts as the server receives them from each client.
+
+        For state on which both sides must agree, such as control variates: rows may be compressed or clipped before
+        they arrive.
+        """
+        self._deliveries.append(callback)
+
+    def delivered(self, result: Any) -> None:
+        """Run the callbacks of ``on_delivery``.
+
+        Args:
+            result: the client function's rows, after all transforms.
+
+        Raises:
+            ConfigError: layers stay with the clients or have their own settings, and nothing trained them.
+        """
+        if self._by_layer and self._steps_seen and not self._trains and not self.measure:
+            raise ConfigError(
+                "Local.layers has settings for the local optimiser, but this rule only takes gradients. Use "
+                "Cohort.update or Cohort.train in the rule, or another rule, or leave layers out."
+            )
+        if self.layout.personal and self._steps_seen and not self._trains and not self.measure:
+            raise ConfigError(
+                "Layers in Simulation.keep are trained by the clients, but this rule only takes gradients of the "
+                "shared layers. Use Cohort.update or Cohort.train in the rule, or another rule, or leave keep out."
+            )
+        for callback in self._deliveries:
+            callback(result if isinstance(result, tuple) else (result,))
+
+    def report(self, name: str, value_C: Tensor) -> None:
+        """Report a number for each client, [C]: the round's metrics have its weighted mean."""
+        self.reports[name] = value_C
+
+    def _whole(self, at: Tensor) -> Tensor:
+        """Return whole models, including personal layers, [C, P]."""
+        at = self.layout.whole(self.running.fill_missing(at), self.state)
+        return at.expand(len(self), -1).contiguous() if at.dim() == 1 else at

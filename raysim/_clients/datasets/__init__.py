@@ -1,0 +1,9 @@
+"""Where clients' examples are stored, and the order in which they are read.
+
+examples_on_disk.py  streams examples from a file or from host memory
+file_array.py        an array that stays in a file; row_file.py reads its rows
+epoch_position.py    each client's place in its examples, if its steps go on across rounds
+lazy_permutation.py  random orders that are too long to store, or that last across rounds
+shared_examples.py   the examples of workers that all draw from the whole training set
+evaluation_sets.py   test and held-out sets
+"""

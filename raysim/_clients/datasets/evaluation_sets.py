@@ -1,0 +1,140 @@
+"""The sets that models are evaluated on: the data set's test sets, and examples held out of the clients' data."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.batches import ShardedSet
+from raysim._clients.datasets.examples_on_disk import StreamedExamples
+from raysim._clients.datasets.file_array import AnyArray, CorpusArray, FileArray, LazyArray
+from raysim._clients.hardware.memory_alignment import ALIGN, align_tensor
+from raysim._clients.hardware.memory_estimate import bytes_of_outputs, outputs_at_once
+from raysim._clients.neural_network.tensors import as_tensor
+from raysim._clients.round_plan import Shards
+from raysim._core.interfaces import Dataset, NamedSet
+
+TEST, VALIDATION, CLIENTS_TEST, UNSEEN = "test", "validation", "clients' test", "unseen"
+"""Names of the sets: the data set's test set, and those in ``Shards.held``."""
+
+CHUNK = 1000  # most examples evaluated at once; results are summed in the order of chunks
+SCORES = 1 << 26
+"""Bytes of a corpus's scores in a chunk; more would make evaluation the peak of a run's memory."""
+
+
+class MeasuredSets:
+    """The sets, on a device.
+
+    Args:
+        dataset: the data set, which provides the test sets.
+        examples: the training set, followed by the examples that clients hold out.
+        streamed: leave the test set in the host's memory, and send chunks to the device. Inputs in a file are always
+            streamed.
+    """
+
+    def __init__(self, dataset: Dataset, examples: ShardedSet, streamed: bool = False) -> None:
+        x, y = dataset.x_test, as_tensor(dataset.y_test, "cpu" if streamed else examples.device)
+        stays = streamed or isinstance(x, FileArray)
+        self._sets: dict[str, tuple[Tensor | AnyArray, Tensor | LazyArray]] = {
+            TEST: (x if stays else align_tensor(as_tensor(x, examples.device)), y)
+        }
+        for part, named in named_sets(dataset).items():  # always streamed, so that they cost a GPU no memory
+            self._sets[part] = named.x, as_tensor(named.y)
+        self.examples, self._chunk = examples, examples_in_chunk(dataset)
+
+    def size(self, part: str, number: int) -> int:
+        """Number of examples in one chunk of a set."""
+        return min(self._chunk, len(self.of(part)[1]) - number * self._chunk)
+
+    def chunk(self, part: str, number: int) -> tuple[Tensor, Tensor]:
+        """Inputs and targets of one chunk of a set."""
+        x_n, y_n = self.of(part)
+        at = slice(number * self._chunk, (number + 1) * self._chunk)
+        device = self.examples.device
+        x = x_n[at] if isinstance(x_n, Tensor) else _read(x_n, at, device)
+        return x, y_n[at].to(device) if isinstance(y_n, Tensor) else as_tensor(y_n[at], device)
+
+    def of(self, part: str) -> tuple[Tensor | AnyArray, Tensor | LazyArray]:
+        """Inputs and targets of a whole set; inputs that are streamed stay where they are."""
+        if part not in self._sets:
+            examples, start_N = self.examples, self.examples.shards.held[part].start_N
+            a, b = int(start_N[0]), int(start_N[-1])
+            x: Tensor | AnyArray
+            y: Tensor | LazyArray = examples.y[a:b]
+            if isinstance(examples, StreamedExamples):
+                source = examples.source
+                x = source.reordered(np.arange(a, b)) if isinstance(source, FileArray) else source[a:b]
+                if isinstance(examples.targets, LazyArray):
+                    y = examples.targets.reordered(np.arange(a, b))
+            else:
+                x = examples.x[a:b]
+                # A second copy on a GPU would cost its memory.
+                x = align_tensor(x) if x.device.type == "cpu" else x
+            self._sets[part] = x, y
+        return self._sets[part]
+
+
+def named_sets(dataset: Dataset) -> dict[str, NamedSet]:
+    """The further test sets, under names that none of the other sets has."""
+    return {f"{TEST} {name}": named for name, named in dataset.test_sets.items()}
+
+
+def targets_by_set(dataset: Dataset) -> dict[str, np.ndarray]:
+    """The targets of the test set and of all further ones."""
+    return {TEST: dataset.y_test} | {part: named.y for part, named in named_sets(dataset).items()}
+
+
+def _read(x_n: AnyArray, at: slice, device: torch.device) -> Tensor:
+    """Rows of an array elsewhere, in memory aligned like a slice of the whole set (see ``alignment.py``)."""
+    rows = as_tensor(x_n[at])
+    after = at.start * rows[0].nbytes % ALIGN // rows.itemsize
+    memory = torch.empty(after + rows.numel(), dtype=rows.dtype, device=device)
+    return memory[after:].view(rows.shape).copy_(rows)
+
+
+def chunks(dataset: Dataset, shards: Shards, part: str) -> list[int]:
+    """Numbers of a set's chunks."""
+    if part in shards.held:
+        start_N = shards.held[part].start_N
+        number = int(start_N[-1] - start_N[0])
+    else:
+        number = len(targets_by_set(dataset)[part])
+    return list(range(-(-number // examples_in_chunk(dataset))))
+
+
+def examples_in_chunk(dataset: Dataset) -> int:
+    """Number of examples that are evaluated at once."""
+    if isinstance(dataset.x_train, CorpusArray):
+        return min(CHUNK, max(1, SCORES // bytes_of_outputs(dataset)))
+    return min(CHUNK, outputs_at_once(dataset))
+
+
+@dataclass(frozen=True)
+class EvalResults:
+    """A model's results on some examples.
+
+    Args:
+        loss_n: loss, float32 [n].
+        hits_n: 1 for a correct output and 0 for others (for a sequence, the share of correct places), or None if
+            accuracy has no meaning.
+        out_n: the outputs, [n, ...], if requested.
+    """
+
+    loss_n: np.ndarray
+    hits_n: np.ndarray | None = None
+    out_n: np.ndarray | None = None
+
+    @classmethod
+    def of(cls, loss_n: Tensor, hits_n: Tensor | None, out_n: Tensor | None) -> EvalResults:
+        """Scores from tensors on any device."""
+        return cls(*(None if t is None else t.cpu().numpy() for t in (loss_n, hits_n, out_n)))  # type: ignore[arg-type]
+
+    @classmethod
+    def from_parts(cls, parts: Sequence[EvalResults]) -> EvalResults:
+        """The scores of several parts, one after the other."""
+        columns = [[getattr(part, name) for part in parts] for name in ("loss_n", "hits_n", "out_n")]
+        return cls(*(None if column[0] is None else np.concatenate(column) for column in columns))  # type: ignore[arg-type]

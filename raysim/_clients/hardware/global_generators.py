@@ -1,0 +1,142 @@
+"""The global random generators of torch, NumPy and Python, from which users' own parts may draw.
+
+raysim's parts draw from ``_core/streams.py`` alone, so experiments without own parts do not pay for seeding.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+import random
+import types
+import warnings
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.neural_network import torch_generator
+from raysim._core import streams
+from raysim._core.interfaces import Data, Model
+from raysim._core.plugin import Plugin
+from raysim._core.warning_categories import ReproducibilityWarning
+
+T = TypeVar("T")
+TWICE = 1 << 26  # bytes of the largest result that is made a second time, to compare
+_LEGACY: Any = np.random  # the functions of NumPy's global generator
+_MORE_PARTS: ContextVar[tuple[str, ...]] = ContextVar("more parts of seeds", default=())
+
+
+def has_own_code(value: Any) -> bool:
+    """Return whether a part or function, or any inside it, comes from outside raysim.
+
+    Data and models do not count: they run before the rounds, and a network draws from its client's key.
+    """
+    if isinstance(value, Tensor):
+        return False
+    if isinstance(value, (tuple, list)):
+        return any(map(has_own_code, value))
+    if isinstance(value, functools.partial):
+        return has_own_code((value.func, *value.args, *value.keywords.values()))
+    if isinstance(value, types.MethodType):
+        return has_own_code((value.__func__, value.__self__))
+    if isinstance(value, (Data, Model)) or not (callable(value) or isinstance(value, Plugin)):
+        return False
+    if not str(getattr(value, "__module__", "")).startswith("raysim."):
+        return True
+    fields = dataclasses.fields(value) if dataclasses.is_dataclass(value) else ()
+    return any(has_own_code(getattr(value, field.name, None)) for field in fields)
+
+
+@functools.cache
+def _create_cuda_generators() -> None:
+    """They exist only once CUDA is in use, so code that is the first to use it would draw without a seed."""
+    if torch.cuda.is_available():
+        with contextlib.suppress(RuntimeError):  # a run on the CPU does not need the GPU to work
+            torch.cuda.init()
+
+
+@contextlib.contextmanager
+def restored(locked: bool = True) -> Iterator[None]:
+    """Undo at the end of the context whatever was drawn in it. If ``locked``, other threads wait for that."""
+    _create_cuda_generators()
+    with torch_generator.hold_lock() if locked else contextlib.nullcontext():
+        generators = (torch.default_generator, *torch.cuda.default_generators)
+        of_torch = [generator.get_state() for generator in generators]
+        of_numpy, of_python = _LEGACY.get_state(legacy=False), random.getstate()
+        if of_numpy["bit_generator"] == "MT19937":  # NumPy reads a list three times as fast
+            of_numpy["state"]["key"] = of_numpy["state"]["key"].tolist()
+        try:
+            yield
+        finally:
+            for generator, state in zip(generators, of_torch, strict=True):
+                generator.set_state(state)
+            _LEGACY.set_state(of_numpy)
+            random.setstate(of_python)
+
+
+@contextlib.contextmanager
+def seeded(*parts: int | str | Tensor) -> Iterator[None]:
+    """Seed all generators inside the context with the key of these parts, and restore them afterwards."""
+    with restored():
+        seed(*parts)
+        yield
+
+
+def seed(*parts: int | str | Tensor) -> None:
+    """Seed all generators with the key of these parts, inside ``restored``."""
+    # All three are Mersenne Twisters: one seed would give them the same numbers.
+    of_torch, of_numpy, of_python = (
+        key % (1 << 63) for key in streams.integer_keys((*parts, *_MORE_PARTS.get()), 3)
+    )
+    for generator in (torch.default_generator, *torch.cuda.default_generators):
+        generator.manual_seed(of_torch)
+    _LEGACY.seed(divmod(of_numpy, 1 << 32))
+    random.seed(of_python)
+
+
+@contextlib.contextmanager
+def other_seeds() -> Iterator[None]:
+    """Seed the generators differently within the context, which shows whether a result depends on them."""
+    token = _MORE_PARTS.set(("other",))
+    try:
+        yield
+    finally:
+        _MORE_PARTS.reset(token)
+
+
+def state() -> tuple[Any, ...]:
+    """Return a value that changes whenever a number is drawn on the CPU."""
+    of_numpy = _LEGACY.get_state(legacy=False)
+    words = [np.asarray(value).tobytes() for value in of_numpy.pop("state").values()]
+    return torch.get_rng_state().numpy().tobytes(), words, of_numpy, random.getstate()
+
+
+def repeatable(call: Callable[[], T], arrays: Callable[[T], Any], what: str, cure: str) -> T:
+    """Return the result of a call before the rounds, and warn if it depends on the state of the global generators.
+
+    It is not seeded, since programs may seed it themselves, and their stored runs must find the same data again.
+
+    Args:
+        call: is made a second time if it draws from the generators or seeds them, unless its result is large.
+        arrays: returns the arrays of its result.
+        what: the part that is called.
+        cure: what to do instead.
+    """
+    before, result = state(), call()
+    if state() != before and sum(array.nbytes for array in arrays(result)) <= TWICE:
+        with restored():
+            pairs = zip(arrays(result), arrays(call()), strict=False)
+            same = all(np.asarray(a).tobytes() == np.asarray(b).tobytes() for a, b in pairs)
+        if not same:
+            warnings.warn(
+                f"{what} draws from a global random generator that Simulation.seed does not set, so the next run "
+                f"will differ, and this one may not resume. {cure}",
+                ReproducibilityWarning,
+                stacklevel=2,
+            )
+    return result

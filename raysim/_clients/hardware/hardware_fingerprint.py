@@ -1,0 +1,139 @@
+"""The processor, GPU and libraries of this machine, which affect the exact bits of a run."""
+
+from __future__ import annotations
+
+import platform
+import re
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import numpy as np
+import torch
+
+from raysim._core.machine import portable_kernels
+from raysim._core.plugin import ConfigError
+
+if TYPE_CHECKING:
+    from raysim._clients.execution import Execution
+
+
+def kernels(device: str = "cpu") -> dict[str, str]:
+    """Versions, processor and GPU. Two runs of an experiment are bit-identical if these are equal.
+
+    Args:
+        device: "cpu" or "cuda".
+    """
+    facts = {
+        "torch": torch.__version__,
+        "numpy": np.__version__,
+        "processor": "any x86-64" if portable_kernels.ACTIVE else processor(),
+        "vectors": torch.backends.cpu.get_cpu_capability(),
+    }
+    return facts | (_gpu() if device == "cuda" and torch.cuda.is_available() else {})
+
+
+GPU = ("gpu", "driver", "cuda", "cudnn")
+"""Names of the facts about a GPU."""
+
+
+def _gpu() -> dict[str, str]:
+    cuda = torch.version.cuda or f"ROCm {torch.version.hip}"
+    facts = torch.cuda.get_device_name(), driver(), cuda, torch.backends.cudnn.version()
+    return dict(zip(GPU, map(str, facts), strict=True))
+
+
+def driver() -> str:
+    """Version of NVIDIA's driver on this machine; "unknown" for others."""
+    try:
+        text = Path("/proc/driver/nvidia/version").read_text()
+    except OSError:
+        return "unknown"
+    match = re.search(r"\b\d+\.\d+(\.\d+)?\b", text)
+    return match.group() if match else "unknown"
+
+
+ON_GPUS = (*GPU, "precision", "algorithms")
+"""Names of the facts that ``on_gpus`` returns."""
+
+
+def on_gpus(found: Iterable[dict[str, str]], execution: Execution) -> dict[str, str]:
+    """Return the facts that determine the bits of a run on GPUs; on CPUs only "gpu", which is "none".
+
+    Args:
+        found: the result of ``kernels`` in each process that trains clients.
+        execution: how the experiment is computed.
+    """
+    each = [facts for facts in found if "gpu" in facts]
+    if not each:
+        return {"gpu": "none"}
+    joined = {name: " and ".join(sorted({facts[name] for facts in each})) for name in GPU}
+    algorithms = "deterministic" if execution.deterministic else "any"
+    return joined | {"precision": execution.precision, "algorithms": algorithms}
+
+
+def require_portable() -> None:
+    """Check that torch uses portable kernels if the environment asks for them.
+
+    Raises:
+        ConfigError: torch was loaded first, and uses others.
+    """
+    if portable_kernels.ACTIVE and torch.backends.cpu.get_cpu_capability() != "DEFAULT":
+        needed = " ".join(f"{name}={value}" for name, value in portable_kernels.KERNELS.items())
+        raise ConfigError(
+            f"{portable_kernels.ASKED}=1 asks for the same bits on every CPU, but torch was loaded "
+            "before raysim and has "
+            f"chosen kernels for this one. Import raysim before torch, or start Python with {needed}."
+        )
+
+
+def difference(before: dict[str, str], now: dict[str, str]) -> str | None:
+    """A warning if a run is resumed with other kernels than it began with; None if they are the same."""
+    if before == now:
+        return None
+    return (
+        f"The run began on other hardware or libraries ({_pairs(before, now)}): its results will agree within "
+        f"rounding, but not to the last bit. {_advice(before, now)}"
+    )
+
+
+def unlike(found: list[dict[str, str]]) -> str | None:
+    """A warning if client actors have different kernels; None if they are the same.
+
+    Args:
+        found: the result of ``kernels`` in each process.
+    """
+    other = next((facts for facts in found if facts != found[0]), None)
+    if other is None:
+        return None
+    return (
+        f"Client actors run on machines with different kernels ({_pairs(found[0], other)}): the last bits of the "
+        f"result depend on which actor trains which client. {_advice(found[0], other)}"
+    )
+
+
+def _changed_keys(before: dict[str, str], now: dict[str, str]) -> list[str]:
+    return [name for name in {**before, **now} if before.get(name) != now.get(name)]
+
+
+def _pairs(before: dict[str, str], now: dict[str, str]) -> str:
+    return ", ".join(
+        f"{name} {before.get(name, 'unknown')} -> {now.get(name, 'unknown')}"
+        for name in _changed_keys(before, now)
+    )
+
+
+def _advice(before: dict[str, str], now: dict[str, str]) -> str:
+    if any(name in ON_GPUS for name in _changed_keys(before, now)):
+        return "GPUs give bit-identical results only if their model, driver, libraries and precision are the same."
+    return f"For the same bits on every x86-64 CPU, set {portable_kernels.ASKED}=1 before the run begins."
+
+
+def processor() -> str:
+    """Name of this machine's processor, which determines the kernels that libraries choose."""
+    try:
+        lines = Path("/proc/cpuinfo").read_text().splitlines()
+    except OSError:
+        return platform.processor() or platform.machine()
+    names = [line.partition(":")[2].strip() for line in lines if line.startswith("model name")]
+    return names[0] if names else platform.machine()

@@ -1,0 +1,36 @@
+"""Checks a user's network, and calls it as a function of parameters, inputs and a random key.
+
+``prepare`` in _coordinator/prepare.py has the order: ``Simulation.initial_model`` builds and copies the network,
+``prove_network`` checks it, and ``choose_execution`` picks a form. _clients/worker.py makes the copy that trains, and
+_coordinator/audit holds it to PyTorch. A network that fails a check trains in plain copies
+(user_training/plain_network.py).
+
+Checks before a run:
+    copying.py                     copies the network, or refuses one that cannot train as a row
+    gradient_hooks.py              hooks on gradients, which torch does not copy
+    parametrized.py                pickles layers with parametrisations
+    train_eval_modes.py            which layers stay in evaluation mode, and what a change of mode does
+    checks/                        checks of a user's network before a run
+
+Calling the network:
+    functional_call.py             NetworkFunction: the network as a pure function, which the engine calls
+    client_view.py                 Net: one client's network for a rule's functions, with its features and its head
+    classifier_outputs.py          whether outputs are logits or probabilities
+    layers/                        other ways to compute torch's layers: for stacks, padded batches, CPUs and GPUs
+    per_example_gradients.py       each example's gradient, from one backward pass for a batch
+    batch.py                       one batch for each client of a stack
+    packed_inputs.py               packs several inputs into one row per example
+    random_functions.py            dropout and torch.rand, drawn from the client's key; dropout_keys.py does so on a GPU
+    running_statistics.py          batch normalisation
+    buffers_and_frozen_weights.py  buffers and frozen parameters that the user's training code changes
+
+Networks that train without autograd:
+    linear_chain.py                forward and backward pass of chains of linear layers
+    tracing/                       finds the stages of a network, which the form ``fused`` trains
+
+Utilities:
+    export.py                      saves a network as weights, or as a program that runs without raysim
+    export_check.py                compares a saved network, loaded by its reader, with the trained one
+    tensors.py                     converts arrays to tensors
+    torch_generator.py             locks and seeds torch's global generator
+"""

@@ -1,0 +1,770 @@
+"""Call a network and its loss as functions of one client's parameters.
+
+``x_P``, a client's row, holds the trainable parameters in the order of ``named_parameters()``, followed by the running
+statistics of batch normalisation (see ``running_statistics.py``) and all else that changes
+(``buffers_and_frozen_weights.py``). One ``torch.split`` cuts it into named tensors: slicing it for each layer would
+allocate a full-length zero vector per layer in the backward pass.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import asdict, dataclass
+from functools import lru_cache
+from typing import Any, TypeVar
+
+import torch
+from torch import Tensor, nn
+from torch.func import functional_call, vmap
+from torch.nn import functional as F
+
+from raysim import old_names
+from raysim._clients.neural_network.batch import Batch
+from raysim._clients.neural_network.buffers_and_frozen_weights import (
+    UNSET,
+    SharedState,
+    as_real,
+    cast_part,
+    is_set,
+    is_unset,
+)
+from raysim._clients.neural_network.checks.errors import ON_TWO_DEVICES
+from raysim._clients.neural_network.copying import copy_network, move, require_plain_layers
+from raysim._clients.neural_network.gradient_hooks import names_with_hooks, run_post_hooks
+from raysim._clients.neural_network.layers.cpu_layers import CpuLayers
+from raysim._clients.neural_network.layers.cuda_to_cpu import WithoutGpu
+from raysim._clients.neural_network.layers.function_overrides import ReplacedFunctions
+from raysim._clients.neural_network.layers.recurrent import IN_HALF_ON_CPUS, ON_GPUS, keep_weights_in_place
+from raysim._clients.neural_network.layers.stacked_attention import leave_masks_unread
+from raysim._clients.neural_network.layers.stacked_functions import in_half, stackable
+from raysim._clients.neural_network.linear_chain import find_chain
+from raysim._clients.neural_network.packed_inputs import arguments, unpack
+from raysim._clients.neural_network.random_functions import KeyedRandomness, replace_dropout, with_key
+from raysim._clients.neural_network.running_statistics import RunningStatistics, require_statistics, row_of
+from raysim._clients.neural_network.train_eval_modes import held_layers
+from raysim._core import streams
+from raysim._core.gpu_arithmetic import Strictly
+from raysim._core.interfaces import Input, Loss
+from raysim._core.losses import (
+    HIDDEN,
+    CrossEntropy,
+    MarkedCrossEntropy,
+    name_of,
+    require_per_example,
+    unwritten,
+)
+from raysim._core.plugin import ConfigError
+
+T = TypeVar("T")
+HALF = (torch.bfloat16, torch.float16)
+"""Precisions in which a network, or a frozen part of it, may compute. Losses are computed in float32."""
+EVALUATION = "evaluation"
+"""The key for random numbers outside training."""
+FEW = 2
+"""Number of inputs that show the shape a network takes."""
+Output = str | int | None
+"""Key, attribute or position of the scores in what a network returns; None if it returns only them."""
+ClientLoss = Callable[[dict[str, Tensor], Tensor, Tensor, Tensor | None, Tensor | None], Tensor]
+"""A function like ``NetworkFunction.loss_at``, for the loss that a rule gives."""
+
+
+@dataclass(frozen=True)
+class NetworkFacts:
+    """How to call a network, as found out before the run (see ``trial_step.py``).
+
+    Args:
+        dropouts: for each dropout layer, the axis of the examples in each of its calls.
+        draws: the axis of the examples in each draw of torch's random functions in training.
+        evaluation_draws: likewise outside training, where functional dropout may continue.
+        writes_inputs: the network changes its inputs in place, so it needs copies.
+        channels_last: images may use the memory format channels last on a CPU (see ``CpuLayers``).
+        series: the network takes [B, length, features] although the data are images with one channel, [B, 1, ...].
+        inputs: inputs that it takes by keyword; () if it takes one tensor.
+        output: its scores or predictions among what it returns.
+        replaced: some layers may use faster functions on a CPU (see ``CpuLayers``).
+        unused: trainable parameters that got no gradient, as under ``torch.no_grad``.
+        labels: start and end of the columns of the inputs over which its own loss is a mean, leaving out -100; ()
+            if all examples weigh alike.
+        uncalled: why only the user's functions call the network; "" if raysim can.
+        state: what else a row holds in the form "own"; None in the other forms, with their limits on layers, and in
+            runs that an earlier release began.
+        keeps_form: an earlier release began the run, so it goes on as it is if an audit fails.
+        may_factor: the form "fused" may factor the first layer, which rounds differently; False in runs that began
+            without that.
+        skips_padding: likewise for its gradients on all examples of unequal clients.
+        sums_updates: likewise for the sums of a user's client function; see ``plain_updates.py``.
+    """
+
+    dropouts: tuple[tuple[int, ...], ...] = ()
+    draws: tuple[int, ...] = ()
+    evaluation_draws: tuple[int, ...] = ()
+    writes_inputs: bool = False
+    channels_last: bool = True
+    series: bool = False
+    inputs: tuple[Input, ...] = ()
+    output: Output = None
+    replaced: bool = False
+    unused: tuple[str, ...] = ()
+    labels: tuple[int, ...] = ()
+    uncalled: str = ""
+    state: SharedState | None = None
+    keeps_form: bool = False
+    may_factor: bool = True
+    skips_padding: bool = True
+    sums_updates: bool = True
+
+    @property
+    def plain(self) -> str:
+        """See ``SharedState``."""
+        return self.state.plain if self.state else ""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return plain data."""
+        return asdict(self)
+
+    @classmethod
+    def from_json(cls, tree: Mapping[str, Any]) -> NetworkFacts:
+        """Read what ``to_json`` returned, where JSON has lists instead of tuples."""
+        return cls(
+            dropouts=tuple(tuple(axes) for axes in tree["dropouts"]),
+            draws=tuple(tree["draws"]),
+            evaluation_draws=tuple(tree["evaluation_draws"]),
+            writes_inputs=bool(tree["writes_inputs"]),
+            channels_last=bool(tree.get("channels_last", True)),
+            series=bool(tree.get("series", False)),
+            inputs=tuple(Input(name, tuple(shape), dtype) for name, shape, dtype in tree.get("inputs", ())),
+            output=tree.get("output"),
+            state=SharedState.from_json(tree.get("state")),
+            replaced=bool(tree.get("replaced", False)),
+            unused=tuple(tree.get("unused", ())),
+            labels=tuple(tree.get("labels", ())),
+            uncalled=tree.get("uncalled", ""),
+            keeps_form=tree.get("keeps_form", True),
+            may_factor=tree.get("may_factor", False),
+            skips_padding=tree.get("skips_padding", False),
+            sums_updates=tree.get("sums_updates", False),
+        )
+
+
+class NetworkFunction:
+    """A network and its loss as functions of one client's parameters, inputs and random key.
+
+    Args:
+        module: the network. It is copied (except for the memory of frozen parameters), and the copy's dropout layers
+            are replaced by ones that draw from a key.
+        loss: measures the outputs.
+        device: where to compute.
+        facts: how to call the network.
+        inputs: a few inputs of the data, [n, ...], which decide whether the network is a chain.
+
+    Raises:
+        ConfigError: the network cannot train as a row of numbers.
+    """
+
+    channels = old_names.Attribute("on_cpu")
+
+    def __init__(
+        self,
+        module: nn.Module,
+        loss: Loss,
+        device: torch.device | str = "cpu",
+        facts: NetworkFacts | None = None,
+        inputs: Tensor | None = None,
+    ) -> None:
+        facts = facts or NetworkFacts()
+        self.loss, self.device = loss, torch.device(device)
+        self.autocast = False  # whether to compute losses in bfloat16
+        # The kind of device whose functions a stack replaces; a trial may be on another device than the run:
+        self.target = self.device.type
+        self.module = copy_network(module, share_frozen=True)
+        if facts.state is None:
+            require_plain_layers(module)
+            require_statistics(module)
+        state = facts.state or SharedState()
+        for name in state.unfrozen:
+            tensor_named(self.module, name).requires_grad_(True)
+        if facts.state is not None:
+            for layer in self.module.modules():
+                if isinstance(layer, (nn.Embedding, nn.EmbeddingBag)):
+                    layer.sparse = False  # for the gradients that rules and probes ask for
+        keep_weights_in_place(self.module)
+        move(self.module, self.device)
+        self.strictly = Strictly(self.device)
+        self._needs_default_device = False
+        self.dropouts = replace_dropout(self.module)
+        self.running = RunningStatistics(self.module)
+        named = row_of(self.module)
+        trained = [name for name, t in named.items() if t.requires_grad]
+        if not trained:
+            raise ConfigError(
+                "The model has no trainable parameters. Give it at least one with requires_grad=True."
+            )
+        self.averaged = state.averaged
+        """The last tensors of a row, which count as running statistics."""
+        named |= {name: tensor_named(self.module, name) for name in self.averaged}
+        kinds = {named[name].dtype for name in trained}
+        self.dtype = kinds.pop() if facts.state is not None and len(kinds) == 1 else torch.float32
+        """The precision in which the user's own code trains, if the parameters agree, and so of real inputs."""
+        self.names = list(named)
+        self.unset = {name: torch.Size(shape) for name, shape in state.unset}
+        """The shapes of those averaged buffers that get their first values in training."""
+        self.shapes = [self.unset.get(name, as_real(t).shape) for name, t in named.items()]
+        self.sizes = [shape.numel() for shape in self.shapes]
+        self.P = sum(self.sizes)
+        ends = itertools.pairwise(itertools.accumulate(self.sizes, initial=0))
+        self.columns = {name: slice(a, b) for name, (a, b) in zip(trained, ends, strict=False)}
+        """The columns of each trainable parameter."""
+        self.unused: Sequence[str] = ()
+        """The parameters that got no gradient in the last call of ``gradient``."""
+        # The last columns of a row, this many, are running statistics:
+        self.statistics = sum(self.sizes[len(trained) :])
+        self.chain = None if facts.uncalled or facts.inputs else find_chain(self.module, loss, inputs)
+        if self.averaged or self.dtype != torch.float32:
+            self.chain = None
+        self.few = inputs
+        self.held = held_layers(self.module)
+        self.hooked = names_with_hooks(self.module)
+        self._layers = _layers_to_switch(self.module)
+        self.recurrent = any(isinstance(m, (nn.RNNBase, nn.RNNCellBase)) for m in self.module.modules())
+        self.tied = _tied(self.module, trained)
+        self.on_cpu = CpuLayers(self.module, device)
+        self.parameters = ClientParameters(self.module, self.names, self.averaged, list(self.unset))
+        self.module.requires_grad_(False)
+        self.set_facts(facts)
+
+    def set_facts(self, facts: NetworkFacts) -> None:
+        """Call the network in this way from now on."""
+        self.facts = facts
+        self._verdicts: dict[tuple[Any, ...], Any] = {}
+        self.on_cpu.channels_last, self.on_cpu.replaced = facts.channels_last, facts.replaced
+        for layer, axes in zip(self.dropouts.values(), facts.dropouts, strict=False):
+            layer.axes = axes
+        self._reused = [layer for layer in self.dropouts.values() if len(layer.axes) > 1]
+
+    def checked_once(self, what: tuple[Any, ...], check: Callable[[], T]) -> T:
+        """Return the result of a check, which is not repeated for further trials that share this network."""
+        if what not in self._verdicts:
+            self._verdicts[what] = check()
+        return self._verdicts[what]
+
+    def require_calls(self, what: str) -> None:
+        """Raise ConfigError if raysim cannot call the network, which ``what`` needs."""
+        if self.facts.uncalled:
+            raise ConfigError(
+                f"{what} needs raysim to call the network, which only your functions do in this run. Leave that "
+                f"component out. {self.facts.uncalled}"
+            )
+
+    def activations(self, weight: Callable[[nn.Module], int] = lambda layer: 1) -> float:
+        """Return how many numbers the network's layers put out for one example; 0 if no inputs were given.
+
+        Args:
+            weight: how often each number of a layer counts.
+        """
+        if self.few is None or self.facts.uncalled:
+            return 0
+        few = self.few
+        length = 1
+        if getattr(self.module, "takes_any_length", False):  # a whole window may not fit
+            length = few.shape[1]
+            few = few[:, :1]
+        call = lambda: self.eval_outputs(self.initial(), few.to(self.device, copy=True))
+        return length * layer_outputs(self.module, call, weight) / len(few)
+
+    @property
+    def keyed(self) -> bool:
+        """Whether local steps need keys, which also mark a batch as one to train on."""
+        return self.chain is None
+
+    @property
+    def draws(self) -> bool:
+        """Whether the network draws from the keys of its local steps."""
+        return bool(self.dropouts or self.facts.draws)
+
+    def initial(self) -> Tensor:
+        """Return the module's own parameters as a row, [P]."""
+        parts = [self.part(name, t) for name, t in self.parameters.named.items()]
+        if self.facts.state is not None:  # the user's own code may train in any precision
+            parts = [part.float() for part in parts]
+        return torch.cat([part.reshape(-1) for part in parts])
+
+    def part(self, name: str, tensor: Tensor) -> Tensor:
+        """Return what a row holds for a tensor of the network, in any precision."""
+        shape = self.unset.get(name)
+        if shape is None or is_set(tensor, self.parameters.unset[name], shape):
+            return as_real(tensor.detach())
+        return torch.full(shape, UNSET, dtype=torch.float32, device=tensor.device)
+
+    def split_row(self, x_P: Tensor) -> dict[str, Tensor]:
+        """Return views of a row by parameter name."""
+        parts = torch.split(x_P, self.sizes)
+        return {n: part.view(s) for n, part, s in zip(self.names, parts, self.shapes, strict=True)}
+
+    @property
+    def by_token(self) -> bool:
+        """Whether a batch's loss is a mean over the labels that are not -100, so that examples differ in weight."""
+        return bool(self.facts.labels) or isinstance(self.loss, MarkedCrossEntropy)
+
+    def tokens(self, x: Tensor, y: Tensor) -> Tensor:
+        """Return the number of each example's labels that count, if ``by_token``: [B] or [C, B]."""
+        labels = x[..., slice(*self.facts.labels)] if self.facts.labels else y
+        return (labels != HIDDEN).sum(-1)
+
+    def mean(self, loss_B: Tensor, x_B: Tensor, y_B: Tensor, weight_B: Tensor | None = None) -> Tensor:
+        """Return a batch's loss from those of its examples, as torch does; arguments as for ``loss_at``."""
+        if not self.by_token:
+            return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
+        tokens_B = self.tokens(x_B, y_B) * (1.0 if weight_B is None else weight_B)
+        return (loss_B * tokens_B).sum() / tokens_B.sum().clamp(min=1e-30)  # all may be padding
+
+    def shares(self, x_B: Tensor, y_B: Tensor, size: int) -> list[float]:
+        """Return the share in a step's loss of each of its batches of this size."""
+        if not self.by_token:
+            return [len(y) / len(y_B) for y in y_B.split(size)]
+        tokens_B = self.tokens(x_B, y_B).cpu()
+        return [int(some.sum()) / int(tokens_B.sum()) for some in tokens_B.split(size)]
+
+    def loss_at(
+        self,
+        state: dict[str, Tensor],
+        x_B: Tensor,
+        y_B: Tensor,
+        weight_B: Tensor | None,
+        key: Tensor | None,
+        by_example: bool = False,
+    ) -> Tensor:
+        """Return one client's loss on a batch.
+
+        Args:
+            state: its parameters by name.
+            x_B: inputs, [B, ...].
+            y_B: labels or targets.
+            weight_B: weight of each example; None means 1/B each.
+            key: for the network's random numbers in training; None outside training.
+            by_example: do not weigh examples by their tokens, since the gradient of each is needed.
+        """
+        half = torch.autocast(self.device.type, torch.bfloat16) if self.autocast else contextlib.nullcontext()
+        real_B = None if weight_B is None or not self.statistics else weight_B > 0
+        with half:
+            outputs = self._outputs(state, x_B, key, real_B, self.loss.of_batch)
+        if self.loss.of_batch:
+            if weight_B is not None:
+                raise ConfigError(
+                    f"{name_of(self.loss)} takes a batch as a whole, but here its examples have weights. Set "
+                    "execution.backend to 'loop' or 'auto', which do not pad batches, and leave Local.objective out."
+                )
+            return self.on_device(self.loss.whole_batch, outputs, unwritten(self.loss, y_B)).sum()
+        if weight_B is None and self.on_cpu.takes_mean(self.loss, outputs, y_B):
+            return F.cross_entropy(outputs, y_B)
+        loss_B = self.on_device(self.loss.per_example, outputs, unwritten(self.loss, y_B))
+        require_per_example(self.loss, loss_B, len(x_B))
+        if by_example:
+            return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
+        return self.mean(loss_B, x_B, y_B, weight_B)
+
+    def outputs_of(self, module: Callable[..., Any], x_B: Tensor) -> Any:
+        """Return the outputs of an ordinary copy of the network, which is called as it is."""
+        args, named = arguments(self.inputs(x_B.clone()))  # it may write to its inputs
+        with torch.autocast(self.device.type, torch.bfloat16) if self.autocast else contextlib.nullcontext():
+            out = selected(module(*args, **named), self.facts.output)
+        out = out.float() if isinstance(out, Tensor) and out.dtype in HALF else out
+        return out.expand(len(x_B)) if self.loss.of_network else out
+
+    def loss_of(self, module: nn.Module, x_B: Tensor, y_B: Tensor) -> Tensor:
+        """Return the mean loss of such a copy on a batch."""
+        out = self.outputs_of(module, x_B)
+        if self.loss.of_batch:
+            return self.loss.whole_batch(out, y_B.clone()).sum()
+        if type(self.loss) is CrossEntropy and y_B.dim() == 1:
+            return F.cross_entropy(out, y_B)
+        return self.mean(self.loss.per_example(out, y_B.clone()), x_B, y_B)
+
+    def outputs(
+        self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None = None
+    ) -> Any:
+        """Return the scores or predictions for a batch, or the network's own losses; see ``raw_output``."""
+        return self._outputs(state, x_B, key, real_B, self.loss.of_batch and self.module.training)
+
+    def _outputs(
+        self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None, whole: bool
+    ) -> Any:
+        """As ``outputs``; with ``whole``, the network's own loss is that of the batch, repeated for each example."""
+        call = lambda x_B, key: selected(self.raw_output(state, x_B, key, real_B), self.facts.output)
+        if not self.loss.of_network:
+            out = call(x_B, key)
+        elif whole:
+            out = call(x_B, key).expand(len(x_B))
+        else:
+            out = self._each_loss(call, x_B, key)
+        if isinstance(out, Tensor) and out.dtype == self.dtype == torch.float64:
+            return out.float()
+        return out.float() if isinstance(out, Tensor) and out.dtype in HALF else out
+
+    def _each_loss(
+        self, call: Callable[[Tensor, Tensor | None], Any], x_B: Tensor, key: Tensor | None
+    ) -> Tensor:
+        """Return the loss that the network computes itself for each example, [B], by calling it on each alone.
+
+        Args:
+            call: returns the network's loss on a batch, from inputs and key.
+            x_B: inputs, [B, ...].
+            key: for random numbers in training, which differ between examples; None outside training.
+        """
+        leave_masks_unread()
+        of_example = lambda x, b: call(
+            x.unsqueeze(0), None if key is None else streams.key(key, "example", b)
+        )
+        with stackable(x_B.device, torch.is_autocast_enabled(x_B.device.type), self.target):
+            # Torch's generator may only be needed until the network's draws are known:
+            losses = vmap(of_example, randomness="different")
+            return losses(x_B, torch.arange(len(x_B), device=x_B.device)).float()
+
+    def raw_output(
+        self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None = None
+    ) -> Any:
+        """Return everything that the network returns for a batch.
+
+        Args:
+            state: see ``loss_at``.
+            x_B: see ``loss_at``.
+            key: see ``loss_at``.
+            real_B: which examples are real and count in statistics of the batch; None if all are.
+        """
+        self.require_calls("A rule, selection, attack or probe that computes losses or gradients")
+        return self.on_device(self._raw_output, state, x_B, key, real_B)
+
+    def on_device(self, function: Callable[..., T], *args: Any) -> T:
+        """Call the network or its loss so that the tensors which they create are on this device.
+
+        On a GPU these are the tensors without a device, and on the CPU those for which they name a GPU.
+        """
+        if not self._needs_default_device:
+            try:
+                return function(*args)
+            except RuntimeError as error:
+                if not (torch.cuda.is_initialized() and ON_TWO_DEVICES.search(str(error))):
+                    raise
+            self._needs_default_device = True  # only now, since it adds a call of Python to every operation
+        with WithoutGpu() if self.device.type == "cpu" else self.device:
+            return function(*args)
+
+    def _raw_output(
+        self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None
+    ) -> Any:
+        self.running.begin(real_B)
+        present = state is self.parameters.present
+        if present:  # functional_call would take a tenth of a small network's step
+            state = {}
+        else:
+            state = self.parameters.cast_parts(state)
+            state = state | {alias: state[name] for alias, name in self.tied.items()}
+        if key is not None and not present:
+            state = state | {f"{name}.key": key for name in self.dropouts}
+        for layer in self._reused:
+            layer.use = 0
+        if self.facts.writes_inputs:
+            x_B = x_B.clone()
+        args, named = arguments(self.inputs(x_B))
+        axes = self.facts.draws if self.module.training else self.facts.evaluation_draws
+        direct = lambda: self.module(*args, **named)
+        call = direct if not state else lambda: call_with(self.module, state, args, named)
+        with self._trainable(), with_key(self.dropouts.values(), key if present else None):
+            if not axes:
+                return call()
+            with KeyedRandomness(streams.key(EVALUATION, device=x_B.device) if key is None else key, axes):
+                return call()
+
+    def _trainable(self) -> AbstractContextManager[Any]:
+        """Return a context in which recurrent layers train on each device, in each mode and precision."""
+        if not self.recurrent:
+            return contextlib.nullcontext()
+        kind = self.device.type
+        half = torch.is_autocast_enabled(kind)
+        if self.target == "cpu":
+            return ReplacedFunctions(IN_HALF_ON_CPUS) if half else contextlib.nullcontext()
+        return ReplacedFunctions({f: in_half(own, kind) for f, own in ON_GPUS.items()} if half else ON_GPUS)
+
+    def inputs(self, x_B: Tensor) -> dict[str, Tensor]:
+        """Return the network's arguments by keyword; the key "" stands for its first argument."""
+        if self.facts.inputs:
+            named = unpack(x_B, self.facts.inputs)
+        else:
+            named = {"": x_B.squeeze(1) if self.facts.series else x_B}
+        if self.dtype == torch.float32:
+            return named
+        return {name: x.to(self.dtype) if x.is_floating_point() else x for name, x in named.items()}
+
+    def train(self, training: bool) -> None:
+        """Set training or evaluation mode, except for layers that always stay in evaluation mode."""
+        for layer in self._layers:  # every step begins with this, so it must be quick
+            vars(layer)["training"] = training
+        if not self._layers:
+            self.module.train(training)
+        for layer in self.held if training else ():
+            layer.training = False
+
+    def ready_for(self, batch: Batch, alone: bool) -> Tensor | None:
+        """Set the mode for a batch (training if it has keys), and return the keys if the network draws from them.
+
+        Args:
+            batch: the next one.
+            alone: whether clients pass through the network one by one.
+        """
+        self.on_cpu.active = alone
+        self.train(batch.key_C is not None)
+        if batch.normalises:
+            self.running.train()
+        return batch.key_C if self.draws else None
+
+    def gradient(
+        self,
+        x_P: Tensor,
+        x_B: Tensor,
+        y_B: Tensor,
+        weight_B: Tensor | None,
+        key: Tensor | None,
+        grad_P: Tensor,
+        loss_at: ClientLoss | None = None,
+    ) -> Tensor:
+        """Write the gradient of one client's loss to ``grad_P`` and return the loss; arguments as for ``loss_at``.
+
+        The columns of running statistics receive their values after the batch.
+        """
+        with self.parameters.at(self.split_row(x_P.detach()), train=True) as state:
+            loss, grads, after_S = self.gradients(state, x_B, y_B, key, weight_B, loss_at)
+        if all(g.is_contiguous() for g in grads):
+            torch.cat([g.detach().view(-1) for g in grads], out=grad_P)
+        else:  # channels last: flattening would copy them once more
+            for part, g in zip(self.split_row(grad_P).values(), grads, strict=True):
+                part.copy_(g.detach())
+        if after_S is not None:
+            grad_P[-self.statistics :] = after_S
+        return loss.detach()
+
+    def gradients(
+        self,
+        state: dict[str, Tensor],
+        x_B: Tensor,
+        y_B: Tensor,
+        key: Tensor | None,
+        weight_B: Tensor | None = None,
+        loss_at: ClientLoss | None = None,
+    ) -> tuple[Tensor, list[Tensor], Tensor | None]:
+        """Return one client's loss, its gradient for each tensor of a row, and the running statistics after the batch.
+
+        Arguments are as for ``loss_at``; ``state`` is what ``parameters.at`` yields for training.
+        """
+        tensors = list(state.values())[: len(state) - len(self.averaged)]
+
+        def by() -> tuple[Tensor, Sequence[Tensor | None]]:
+            loss = (loss_at or self.loss_at)(state, x_B, y_B, weight_B, key)
+            if loss_at and not loss.requires_grad:
+                raise ConfigError(
+                    "The rule's loss has no gradient. Compute it from net, without detach or no_grad."
+                )
+            grads = torch.autograd.grad(loss, tensors, allow_unused=True)
+            return loss, list(map(run_post_hooks, tensors, grads)) if self.hooked else grads
+
+        with torch.enable_grad():
+            loss, found = self.strictly(by)
+        self.unused = [name for name, g in zip(self.columns, found, strict=False) if g is None]
+        grads = [torch.zeros_like(p) if g is None else g for p, g in zip(tensors, found, strict=True)]
+        averaged = {name: self.part(name, state[name]) for name in self.averaged}
+        grads += [torch.zeros_like(part, dtype=torch.float32) for part in averaged.values()]
+        return loss, grads, self.running.after(state | averaged, self.averaged) if self.statistics else None
+
+    def without_statistics(self, grad_CP: Tensor) -> Tensor | None:
+        """Set the columns of running statistics in gradients to zero, and return what was there, [C, S], or None."""
+        if not self.statistics:
+            return None
+        after_CS = grad_CP[:, -self.statistics :].clone()
+        grad_CP[:, -self.statistics :] = 0
+        return after_CS
+
+    @torch.no_grad()
+    def evaluate(self, x_P: Tensor, x_n: Tensor, y_n: Tensor) -> tuple[float, float | None, int]:
+        """Return the sum of losses, the sum of hits (None if accuracy is undefined) and the number of examples."""
+        loss_n, hits_n = self.loss_and_hits(self.eval_outputs(x_P, x_n), y_n)
+        total = lambda value_n: value_n.sum(dtype=torch.float64).item()
+        return total(loss_n), None if hits_n is None else total(hits_n), len(y_n)
+
+    @torch.no_grad()
+    def eval_outputs(self, x_P: Tensor, x_n: Tensor) -> Tensor:
+        """Return outputs for inputs [n, ...], in evaluation mode."""
+        self.train(False)
+        self.on_cpu.active = True
+        with self.parameters.at(self.split_row(x_P)) as state:
+            return self.outputs(state, x_n, None)
+
+    def loss_and_hits(self, out_n: Tensor, y_n: Tensor) -> tuple[Tensor, Tensor | None]:
+        """Return each example's loss, [n], and whether its output is right (None if accuracy is undefined)."""
+        hits_n = self.on_device(self.loss.hits, unwritten(self.loss, out_n), unwritten(self.loss, y_n))
+        return self.on_device(self.loss.per_example, out_n, unwritten(self.loss, y_n)), hits_n
+
+
+class ClientParameters:
+    """Put one client's numbers into the network's own parameters while that client computes.
+
+    A network may use a parameter without its layer: from a list or a ``functools.partial`` made in ``__init__``, or
+    when ``torch.utils.checkpoint`` recomputes a layer in the backward pass. These uses must see the client's numbers
+    and contribute to its gradient.
+
+    Args:
+        module: the network.
+        names: the names of its trainable parameters and running statistics.
+        averaged: those of them that the network may write to, and that have no gradient.
+        unset: those of these for which a row may hold ``UNSET``.
+    """
+
+    def __init__(
+        self, module: nn.Module, names: Sequence[str], averaged: Sequence[str] = (), unset: Sequence[str] = ()
+    ) -> None:
+        self.named = {name: tensor_named(module, name) for name in names}
+        self.unset = {name: self.named[name].clone() for name in unset}
+        """The initial values that ``UNSET`` stands for."""
+        self._module = module
+        self._averaged = frozenset(averaged)
+        self._copied = {
+            n: t.dtype for n, t in self.named.items() if n in averaged or t.dtype != torch.float32
+        }
+        self.initial = [p.data for p in self.named.values()]
+        self.present: dict[str, Tensor] | None = None
+        """What the current context of ``at`` yielded: the network has these values already."""
+
+    def cast_parts(self, named: Mapping[str, Tensor]) -> dict[str, Tensor]:
+        """Cast the parts of a row to the network's dtypes, and copy those that the network may write to."""
+        copies = {name: cast_part(name, named[name], dtype).clone() for name, dtype in self._copied.items()}
+        initial = {name: value.clone() for name, value in self.unset.items() if is_unset(named[name])}
+        return {**named, **copies, **initial}
+
+    @contextmanager
+    def at(self, named: Mapping[str, Tensor], train: bool = False) -> Iterator[dict[str, Tensor]]:
+        """Set the parameters to these values inside the context, and yield the parameters by name.
+
+        Args:
+            named: values by name; they are not copied.
+            train: whether a gradient by the parameters is needed.
+        """
+        for name in self._averaged:  # a layer may have replaced its buffer in the last call
+            owner, _, own = name.rpartition(".")
+            setattr(self._module.get_submodule(owner), own, self.named[name])
+        self._set(list(self.cast_parts(named).values()), train)
+        self.present = present = dict(self.named)
+        try:
+            yield present
+        finally:
+            self.present = None
+            self._set(self.initial, False)
+
+    def unknown(self) -> AbstractContextManager[dict[str, Tensor]]:
+        """Set the parameters to NaN inside the context, which shows whether the network uses them directly."""
+        return self.at({name: p.new_full((), torch.nan).expand_as(p) for name, p in self.named.items()})
+
+    def _set(self, values: Sequence[Tensor], train: bool) -> None:
+        for (name, p), value in zip(self.named.items(), values, strict=True):
+            p.data = value
+            p.requires_grad_(train and name not in self._averaged)
+
+
+SHARE = 0.1
+"""Noise in trial parameters, relative to 1 / sqrt(inputs of a unit), which keeps the scale of activations."""
+DRAWN = 4099
+"""Random numbers to draw and repeat; a prime, so that units get different ones."""
+
+
+def trial_parameters(network: NetworkFunction, number: int = 0) -> Tensor:
+    """Return the network's initial parameters with a little noise, [P], to try it before training.
+
+    The initial parameters may hide what a network computes, for example before a layer or scale that starts at zero.
+
+    Args:
+        network: the network.
+        number: selects one of several draws.
+    """
+    noise_P = _noise(number).repeat(-(-network.P // DRAWN))[: network.P]
+    for part, shape in zip(torch.split(noise_P, network.sizes), network.shapes, strict=True):
+        part.mul_(SHARE / math.sqrt(max(1, math.prod(shape[1:]))) if len(shape) > 1 else SHARE)
+    x_P = network.initial()
+    if network.statistics:  # variances stay above zero
+        noise_P[-network.statistics :] *= x_P[-network.statistics :].cpu()
+    return x_P.add_(noise_P.to(x_P.device))
+
+
+@lru_cache(maxsize=8)
+def _noise(number: int) -> Tensor:
+    return streams.normal(streams.key(number, "trial"), DRAWN)
+
+
+def parts(out: Any) -> dict[str | int, Any]:
+    """Return what a network returned by key, attribute or position."""
+    if isinstance(out, Mapping):
+        return dict(out)
+    if isinstance(out, (tuple, list)):
+        return dict(zip(getattr(out, "_fields", range(len(out))), out, strict=True))
+    return {name: value for name, value in getattr(out, "__dict__", {}).items() if not name.startswith("_")}
+
+
+def selected(out: Any, output: Output) -> Any:
+    """Return the scores in what a network returned; a single tensor is the scores."""
+    return out if output is None or isinstance(out, Tensor) else parts(out)[output]
+
+
+def call_with(module: nn.Module, state: dict[str, Tensor], args: Any, named: Any) -> Any:
+    """Call a network with these tensors in place of its own."""
+    if isinstance(module, nn.DataParallel):  # which functional_call refuses
+        module = module.module
+        state = {name.removeprefix("module."): tensor for name, tensor in state.items()}
+    return functional_call(module, state, args, named, tie_weights=False)
+
+
+def _layers_to_switch(module: nn.Module) -> list[nn.Module]:
+    """Return all layers if setting ``training`` is all that ``train`` does; none if one has its own way."""
+    layers = list(module.modules())
+    plain = (
+        type(layer).train is nn.Module.train and "train" not in vars(layer) and "training" in vars(layer)
+        for layer in layers
+    )
+    return layers if all(plain) else []
+
+
+def _tied(module: nn.Module, names: list[str]) -> dict[str, str]:
+    """Return further names of tied parameters -> the first name.
+
+    A layer that is used under two names counts once: ``functional_call`` would treat it as two, and leave the
+    parameters of the call in the second.
+    """
+    first = {p: name for name, p in module.named_parameters() if name in set(names)}
+    place = lambda name: (id(module.get_submodule(name.rpartition(".")[0])), name.rpartition(".")[2])
+    places = {place(name) for name in first.values()}
+    tied = {}
+    for name, p in module.named_parameters(remove_duplicate=False):
+        if p in first and place(name) not in places:
+            places.add(place(name))
+            tied[name] = first[p]
+    return tied
+
+
+def tensor_named(module: nn.Module, name: str) -> Tensor:
+    """Return a parameter or buffer of a network."""
+    owner, _, own = name.rpartition(".")
+    return getattr(module.get_submodule(owner), own)
+
+
+def layer_outputs(
+    module: nn.Module, call: Callable[[], object], weight: Callable[[nn.Module], int] = lambda layer: 1
+) -> int:
+    """Return how many numbers a network's layers put out during a call, each times the weight of its layer."""
+    sizes: list[int] = []
+    count = lambda layer, inputs, out: sizes.append(
+        weight(layer) * out.numel() if isinstance(out, Tensor) else 0
+    )
+    with contextlib.ExitStack() as hooks:
+        for layer in module.modules():
+            if not list(layer.children()):
+                hooks.enter_context(layer.register_forward_hook(count))
+        call()
+    return sum(sizes)

@@ -1,0 +1,111 @@
+"""Training and evaluation mode: which layers stay in the second while clients train, and what a switch does."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Collection, Iterator
+from typing import Any
+
+from torch import nn
+from torch.overrides import TorchFunctionMode
+
+from raysim._core.machine.torch_internals import DropoutNd, Norm
+from raysim._core.warning_categories import TrainingWarning
+
+
+def held_layers(module: nn.Module) -> list[nn.Module]:
+    """Return layers that stay in evaluation mode because the user put them there, as in a frozen backbone.
+
+    If the whole network is in evaluation mode, only its normalisation layers stay in it.
+    """
+    return [
+        layer
+        for layer in module.modules()
+        if not layer.training and (module.training or isinstance(layer, Norm))
+    ]
+
+
+def start_training(module: nn.Module) -> None:
+    """Call ``train()``, and put the layers of ``held_layers`` back."""
+    held = held_layers(module)
+    module.train()
+    for layer in held:
+        layer.training = False
+
+
+def has_custom_switch(layer: nn.Module) -> bool:
+    """Return whether a layer's ``train()`` or ``eval()`` may do more than set ``training``."""
+    kind = type(layer)
+    overridden = kind.train is not nn.Module.train or kind.eval is not nn.Module.eval
+    return overridden or "train" in vars(layer) or "eval" in vars(layer)
+
+
+def switch_uses_tensors(module: nn.Module) -> bool:
+    """Return whether a change of mode computes with tensors. It is stopped before that, and spoils the network."""
+    try:
+        with _NoArithmetic():
+            module.train()
+            module.eval()
+            module.train()
+    except Exception:  # a user's method may raise anything, and is then not known to be harmless
+        return True
+    return False
+
+
+class _NoArithmetic(TorchFunctionMode):
+    """Lets code read the attributes of tensors and freeze them, and nothing else."""
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        name = getattr(func, "__name__", "")
+        if name == "__set__":
+            name = func.__self__.__name__
+        if name not in ("__get__", "__hash__", "requires_grad", "requires_grad_", "_set_grad_enabled"):
+            raise RuntimeError(name)
+        return func(*args, **(kwargs or {}))
+
+
+def warn_of_evaluation_mode(module: nn.Module, trained: Collection[str], shown: nn.Module) -> None:
+    """Warn if a network, or a block that is trained, came in evaluation mode, as from ``from_pretrained``.
+
+    A training loop would call ``train()`` first. Single layers and frozen blocks in that mode are taken as intended.
+
+    Args:
+        module: the network, in the modes that the user gave it.
+        trained: the names of the parameters that get a gradient.
+        shown: a copy after ``train()``, in which layers that the network itself holds are still in evaluation mode.
+    """
+    held, switched = (
+        set(held_layers(module)),
+        {name for name, layer in shown.named_modules() if layer.training},
+    )
+    if any(name.endswith("lora_A") for name in trained):  # LoRA freezes statistics in either mode
+        held = {layer for layer in held if not isinstance(layer, Norm)}
+    for prefix, block in _blocks(module, ""):
+        if prefix and not any(name.startswith(f"{prefix}.") for name in trained):
+            continue
+        for name, layer in block.named_modules(prefix=prefix):
+            if layer in held and name in switched and (effect := _effect(layer)):
+                warnings.warn(
+                    f"The model{f' has a part {prefix!r} that' if prefix else ''} is in evaluation mode, so its layer "
+                    f"'{name}' {effect} while clients train. Call .train() on the network first. To keep such layers "
+                    "frozen without this warning, call .eval() on each of them after that.",
+                    TrainingWarning,
+                    stacklevel=4,
+                )
+                return
+
+
+def _blocks(module: nn.Module, name: str) -> Iterator[tuple[str, nn.Module]]:
+    """Yield the outermost layers that are in evaluation mode and contain others."""
+    children = dict(module.named_children())
+    if children and not module.training:
+        yield name, module
+    else:
+        for own, child in children.items():
+            yield from _blocks(child, f"{name}.{own}".lstrip("."))
+
+
+def _effect(layer: nn.Module) -> str:
+    if isinstance(layer, Norm) and layer.running_mean is not None:
+        return "keeps its running statistics frozen"
+    return "drops nothing" if isinstance(layer, DropoutNd) and vars(layer)["p"] > 0 else ""

@@ -1,0 +1,180 @@
+"""A network's stages, ready for the compiled loops."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.neural_network.tracing import stages
+from raysim._clients.neural_network.tracing.stages import (
+    Activation,
+    Convolution,
+    Dropout,
+    Graph,
+    LinearStage,
+    Pooling,
+    Stage,
+)
+from raysim._clients.numba_kernels.forward_backward import PASS
+from raysim._clients.numba_kernels.layers import (
+    activations,
+    binary_operations,
+    convolution,
+    data_movement,
+    depthwise,
+    dropout,
+    embedding,
+    linear,
+    normalisation,
+    pooling,
+    softmax,
+)
+from raysim._clients.numba_kernels.layers.data_movement import arrange
+from raysim._clients.numba_kernels.program_builder import Builder, Values
+from raysim._clients.numba_kernels.tiled_matmul import LANES
+from raysim._core import streams
+
+PLACE: dict[type, Callable[..., None]] = {
+    stages.LinearStage: linear.place,
+    stages.Convolution: convolution.place,
+    stages.Pooling: pooling.place,
+    stages.Normalisation: normalisation.place,
+    stages.Activation: activations.place,
+    stages.Dropout: dropout.place,
+    stages.Softmax: softmax.place,
+    stages.Embedding: embedding.place,
+    stages.Gather: data_movement.place_selection,
+    stages.Concatenation: data_movement.place_concatenation,
+    stages.Combination: binary_operations.place,
+    stages.TokenShift: lambda builder, stage: None,  # the form shifts the training set once
+}
+"""Kind of stage -> the function that adds it."""
+SPARSE = 0.4
+"""Probability of dropout from which skipping its zeros pays."""
+
+
+class Program:
+    """The compiled stages of a network.
+
+    Args:
+        graph: the stages.
+        shape: of an example's inputs.
+        statistics: running statistics at the end of a row.
+        held: the first columns of parameters in the row that get no gradient.
+        passes: whether the inputs get a gradient, which then begins at ``dx`` among an example's numbers.
+    """
+
+    def __init__(
+        self,
+        graph: Graph,
+        shape: Sequence[int],
+        statistics: int,
+        held: frozenset[int] = frozenset(),
+        passes: bool = False,
+    ) -> None:
+        builder = Builder(math.prod(shape), held, passes)
+        _place_graph(builder, graph)
+        self._constants = torch.cat([torch.empty(0), *(t.detach().reshape(-1) for t in graph.constants)])
+        arrange(builder, np.arange(builder.size))
+        self.inputs, self.outputs, self.statistics = builder.inputs, builder.size, statistics
+        self.dropouts, self._built = builder.dropouts, builder.finish()
+        self.dx = self._built.dx
+
+    def with_memory(self, examples: int) -> tuple[Any, ...]:
+        """Return the network for one thread of ``training.py``, with new memory for batches of this size.
+
+        That is the table of stages; a ``PASS``, [1]; each example's numbers, [B, row], which begin with its inputs;
+        where its outputs begin and end; and memory for the running statistics.
+        """
+        built, now = self._built, np.zeros(1, PASS)
+        memory = np.zeros(LANES + built.shared + examples * built.row, np.float32)
+        memory = memory[-memory.ctypes.data // 4 % LANES :]  # from the beginning of a line of the cache
+        after_S = np.empty(self.statistics, np.float32)
+        now[["memory", "shared", "row", "after"]] = (
+            memory.ctypes.data,
+            built.shared,
+            built.row,
+            after_S.ctypes.data,
+        )
+        now["constants"] = self._constants.data_ptr()
+        rows_BR = memory[built.shared : built.shared + examples * built.row].reshape(examples, built.row)
+        return built.stages, now, rows_BR, (built.out, built.out + self.outputs), after_S
+
+    def keys(self, key_CK: Tensor | None) -> np.ndarray:
+        """Return the key of each client, step and dropout, [C, K, D], given those of the steps; empty without any."""
+        if key_CK is None or not self.dropouts:
+            return np.empty((0, 0, 0), np.int64)
+        keys = []
+        for purposes in self.dropouts:
+            key = key_CK
+            for purpose in purposes:
+                key = streams.key(key, *purpose)
+            keys.append(key.numpy())
+        return np.stack(keys, -1)
+
+
+def _place_graph(builder: Builder, graph: Graph) -> None:
+    """Add all stages. The last one that takes a result gets its memory, and those before it get copies."""
+    uses = graph.uses()
+    results = {0: builder.last}
+    number = 0
+    for chain in graph.chains():
+        inputs = []
+        for result in chain[0].inputs:
+            builder.last = results[result]
+            uses[result] -= 1
+            if uses[result]:
+                data_movement.fork(builder)
+            inputs.append(builder.last)
+        _place_chain(builder, [node.stage for node in chain], *inputs)
+        number += len(chain)
+        results[number] = builder.last
+
+
+def _place_chain(builder: Builder, chain: list[Stage], first: Values, *others: Values) -> None:
+    builder.last = first
+    todo = _pooled_early(chain)
+    more: list[Any] = list(others)
+    while todo:
+        stage = todo.pop(0)
+        if isinstance(stage, Convolution) and stage.is_depthwise:
+            depthwise.place(builder, stage)
+            continue
+        if isinstance(stage, Convolution) and todo and _pools(todo[0], stage.outputs):
+            more = [todo.pop(0)]
+        elif isinstance(stage, LinearStage):
+            more = [mostly_zeros(todo)]
+        PLACE[type(stage)](builder, stage, *more)
+        more = []
+
+
+def _pools(stage: Stage, channels: int) -> bool:
+    """Return whether a stage is max pooling of this many channels."""
+    return isinstance(stage, Pooling) and stage.share_Q is None and stage.channels == channels
+
+
+def _pooled_early(found: Sequence[Stage]) -> list[Stage]:
+    """Move max pooling before the stages that leave the largest number the largest; they then have less to do."""
+    moved: list[Stage] = []
+    for stage in found:
+        at = len(moved)
+        while at and isinstance(stage, Pooling) and stage.share_Q is None:
+            before = moved[at - 1]
+            rising = isinstance(before, Activation) and before.rising
+            if not rising and not (isinstance(before, Dropout) and before.channels == stage.channels):
+                break
+            at -= 1
+        moved.insert(at, stage)
+    return moved
+
+
+def mostly_zeros(following: Sequence[Stage]) -> bool:
+    """Return whether about half of the gradient that these stages pass back is zero."""
+    near = itertools.takewhile(lambda stage: isinstance(stage, (Activation, Dropout)), following)
+    return any(stage == Activation("relu") or getattr(stage, "p", 0) >= SPARSE for stage in near)

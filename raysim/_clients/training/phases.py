@@ -1,0 +1,201 @@
+"""Phases of local training: a rule chooses the layers that move, the length of the training, and its examples."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
+from numbers import Integral
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.batches import Batches, ShardedSet
+from raysim._clients.datasets.shared_examples import ExampleSequences
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.round_plan import Shards, Tasks
+from raysim._clients.work_counts import Extra
+from raysim._clients.worker import Host
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError
+
+Given = tuple[Tensor, Tensor | None]
+"""Inputs [N, ...] and targets [N, ...] that all clients train on; None if the rule's loss needs no targets."""
+
+
+@dataclass(frozen=True)
+class Phase:
+    """A training with other batches than those of the round.
+
+    Args:
+        local: local training, with the phase's steps or epochs.
+        given: the examples of all clients; None for each client's own.
+    """
+
+    local: Local
+    given: ShardedSet | None
+
+    @classmethod
+    def of(
+        cls, host: Host, tasks: Tasks, epochs: int | None, steps: int | range | None, on: Given | None
+    ) -> Phase | range | None:
+        """Return the phase that these arguments of ``Cohort.train`` describe, or else their part of the round.
+
+        Raises:
+            ConfigError: they do not fit each other or the experiment.
+        """
+        if epochs is None and on is None and (steps is None or isinstance(steps, range)):
+            return steps
+        if isinstance(steps, range) or (epochs is not None and steps is not None):
+            raise ConfigError(
+                f"Cohort.train got steps={steps} together with {'on' if epochs is None else 'epochs'}. Give either a "
+                "number of steps or of epochs; a range is for a part of the round's own steps."
+            )
+        local = host.local
+        _require_free_length(local, tasks)
+        length = steps if epochs is None else epochs
+        if length is not None:
+            if not isinstance(length, Integral) or length < 1:
+                raise ConfigError(f"Cohort.train needs 1 or more whole steps or epochs, got {length!r}.")
+            shuffle = (
+                bool(local.shuffle) if epochs else local.shuffle
+            )  # whole epochs leave nothing to go on with
+            local = replace(local, shuffle=shuffle, steps=steps and int(steps), epochs=epochs and int(epochs))
+        return cls(local, None if on is None else _examples(host, on))
+
+    def require_targets(self, host: Host, has_loss: bool) -> None:
+        """Refuse given targets that the experiment's loss would get, unless they are like those of the data."""
+        if self.given is None or has_loss:
+            return
+        y_N = self.given.y
+        usual_n = host.examples.y
+        if y_N.shape[1:] != usual_n.shape[1:] or y_N.dtype != usual_n.dtype:
+            raise ConfigError(
+                f"Cohort.train(on=...) needs targets like those of the data, {usual_n.dtype} "
+                f"{[len(y_N), *usual_n.shape[1:]]}. For other targets, or none, give it loss=parts.loss(...) too."
+            )
+
+    def steps_of(self, host: Host, ids_C: np.ndarray) -> np.ndarray:
+        """Return the local steps of some clients, [C]."""
+        examples, owner_C = self._source(host, ids_C)
+        steps_C = self.local.steps_of(examples.shards.sizes_N[owner_C])
+        if (np.diff(steps_C) > 0).any():  # a stack needs the clients with the most steps first
+            raise ConfigError("This rule trains for a number of epochs. Use Local.epochs instead of steps.")
+        return steps_C
+
+    def batches(
+        self,
+        host: Host,
+        ids_C: np.ndarray,
+        key_C: Tensor,
+        place: tuple[np.ndarray, Tensor | None] | None = None,
+        sequences: ExampleSequences | None = None,
+    ) -> Batches:
+        """Return the batches of some clients, drawn from their keys for this phase.
+
+        Args:
+            host: their data.
+            ids_C: the clients.
+            key_C: their keys.
+            place: where clients that keep their place go on; see ``Batches.from_batch``.
+            sequences: what clients that share the training set read next.
+        """
+        local = self.local
+        examples, owner_C = self._source(host, ids_C)
+        draws = host.network.draws or local.objective is not None
+        keys = host.network.keyed or draws
+        batches = Batches(local, examples, owner_C, key_C, None, keys, draws, sequences=sequences)
+        if place is None or not local.keeps_place:
+            return batches
+        return batches.from_batch(local, examples.shards.start_N[owner_C], *place)
+
+    def _source(self, host: Host, ids_C: np.ndarray) -> tuple[ShardedSet, np.ndarray]:
+        """Return the examples, and each client's shard of them."""
+        if self.given is None:
+            return host.examples, ids_C
+        return self.given, np.zeros_like(ids_C)
+
+    def work(self, gradients: float) -> Extra:
+        """Return its computation, if a step takes so many gradients."""
+        size = None if self.given is None else len(self.given.y)
+        return Extra(
+            gradients, self.local.epochs or 0, self.local.steps or 0, size, self.local.shuffles_across_rounds
+        )
+
+
+def _require_free_length(local: Local, tasks: Tasks) -> None:
+    """Refuse settings that decide themselves how long clients train."""
+    require_waiting(tasks)
+    for field, is_set, cure in (
+        ("train", local.train, "Give Local an optimiser instead"),
+        ("head_steps", local.head_steps, "Leave it out"),
+        ("work", local.work != "equal steps", "Leave it out"),
+    ):
+        if is_set:
+            raise ConfigError(
+                f"This rule chooses the length or the examples of a training, which Local.{field} does not allow. "
+                f"{cure}, or use another rule."
+            )
+
+
+def require_waiting(tasks: Tasks) -> None:
+    """Refuse work that the clock of asynchronous rules cannot time."""
+    if tasks.version_C is not None:
+        raise ConfigError(
+            "The clients of an asynchronous rule take the steps of Local on their own examples. Use epochs=, a number "
+            "of steps, on=, where= and Cohort.outputs in a rule that waits for its clients."
+        )
+
+
+def given_inputs(host: Host, x_N: Tensor, what: str) -> Tensor:
+    """Return a rule's inputs on the clients' device, if they are like those of the data."""
+    host.network.require_calls(what)
+    few = host.network.few
+    assert few is not None
+    if not isinstance(x_N, Tensor) or x_N.shape[1:] != few.shape[1:] or not x_N.numel():
+        got = list(x_N.shape) if isinstance(x_N, Tensor) else type(x_N).__name__
+        raise ConfigError(
+            f"{what} needs a tensor of one or more inputs of shape {list(few.shape[1:])}, got {got}."
+        )
+    return x_N.detach().to(host.device, few.dtype if x_N.is_floating_point() else x_N.dtype).contiguous()
+
+
+def _examples(host: Host, on: Given) -> ShardedSet:
+    if not isinstance(on, (tuple, list)) or len(on) != 2:
+        raise ConfigError(f"Cohort.train needs on=(inputs, targets), got {type(on).__name__}.")
+    x_N = given_inputs(host, on[0], "Cohort.train(on=...)")
+    y_N = x_N.new_empty(len(x_N), 0) if on[1] is None else torch.as_tensor(on[1])
+    if y_N.shape[:1] != x_N.shape[:1]:
+        raise ConfigError(
+            f"Cohort.train(on=...) got {len(x_N)} inputs, but targets of shape {list(y_N.shape)}."
+        )
+    return ShardedSet(x_N, y_N.detach().to(host.device).contiguous(), Shards(np.array([0, len(x_N)])))
+
+
+def frozen_columns(
+    network: NetworkFunction, local: Local, only: str | Sequence[str] | None
+) -> tuple[slice, ...] | None:
+    """Return the columns of each trainable parameter that matches none of the patterns; None if there are none.
+
+    Raises:
+        ConfigError: a pattern matches nothing, or nothing would be trained.
+    """
+    if only is None:
+        return None
+    if local.head_steps:
+        raise ConfigError("This rule chooses the layers that a training moves. Leave Local.head_steps out.")
+    known = f"It has {', '.join(network.names[:12])}{' ...' if len(network.names) > 12 else ''}."
+    moved: set[str] = set()
+    for pattern in [only] if isinstance(only, str) else only:
+        names = [name for name in network.names if fnmatchcase(name, pattern)]
+        if not names:
+            raise ConfigError(
+                f"This rule trains only {pattern!r}, which matches no parameter of the network. {known}"
+            )
+        moved.update(names)
+    if moved.isdisjoint(network.columns):
+        raise ConfigError(
+            f"This rule trains only {only!r}, which has no trainable parameter of the network. {known}"
+        )
+    return tuple(columns for name, columns in network.columns.items() if name not in moved) or None

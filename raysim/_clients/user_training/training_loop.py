@@ -1,0 +1,202 @@
+"""The training loop for torch optimisers: what one would write by hand, with the rule's additions."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import warnings
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.optim.lr_scheduler import ReduceLROnPlateau
+
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.training.local_training import LocalStep
+from raysim._clients.user_training.client_context import Client
+from raysim._clients.user_training.regularisers import Additions
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.user_training import OwnOptimizer
+
+
+class TorchStepper:
+    """Creates the user's optimiser and scheduler for each client, and takes the steps.
+
+    Args:
+        local: local training, with a torch optimiser.
+        network: says how to call a module, and has the loss.
+    """
+
+    def __init__(self, local: Local, network: NetworkFunction) -> None:
+        assert isinstance(local.optimizer, OwnOptimizer)
+        self._local, self._network = local, network
+        self._optimizer = local.optimizer.of_model()
+        self._scheduler = local.scheduler and local.scheduler.bound()
+        self._settings = repr([_numbers_in(local.optimizer), _numbers_in(local.scheduler)])
+
+    def train(
+        self,
+        model: nn.Module,
+        client: Client,
+        batches: Iterable[tuple[Tensor, Tensor]],
+        step: LocalStep,
+        additions: Additions,
+        kept: dict[str, Any],
+    ) -> tuple[Tensor, int]:
+        """Train a module. Return its losses summed over the steps, without the term, and the number of gradients.
+
+        Args:
+            model: the module.
+            client: whose it is.
+            batches: inputs and targets of each step.
+            step: has the client's learning rates; NaN if only the user's code knows them.
+            additions: the rule's term and pull.
+            kept: the states of optimiser and scheduler under ``keep_state``, which are replaced by the new ones.
+        """
+        optimizer, scheduler = self.create(model, client, float(step.lr), kept)
+        rates = [group.get("lr") for group in optimizer.param_groups]
+        wants_closure, total = _wants_closure(type(optimizer)), torch.zeros((), device=client.device)
+        gradients = steps = 0
+        _switch(optimizer, "train")
+        for k, (x_B, y_B) in enumerate(batches):
+            if step.factor_CKG is not None:
+                for group, rate in zip(optimizer.param_groups, rates, strict=True):
+                    group["lr"] = rate * float(step.factor_CKG[0, k, 0])
+            losses: list[Tensor] = []
+            closure = functools.partial(self._gradient, model, client, x_B, y_B, additions, losses)
+            if wants_closure:
+                optimizer.step(closure)
+            else:
+                closure()
+                optimizer.step()
+            if scheduler is not None:
+                scheduler.step()
+            additions.move()
+            total += losses[0]
+            gradients += len(losses)
+            steps += 1
+        _switch(optimizer, "eval")
+        self.keep(optimizer, scheduler, kept.get("steps", 0) + steps, kept)
+        return total, gradients
+
+    def keep(self, optimizer: Any, scheduler: Any, steps: int, kept: dict[str, Any]) -> None:
+        """Put the states into ``kept`` under ``keep_state``, with the scheduler's steps in all rounds so far."""
+        if self._local.keep_state:
+            kept["optimizer"] = optimizer.state_dict()
+            kept["settings"] = self._settings
+            kept["steps"] = steps
+            if scheduler is not None:  # its constructor makes its functions again
+                kept["scheduler"] = {k: v for k, v in scheduler.state_dict().items() if not callable(v)}
+
+    def _gradient(
+        self,
+        model: nn.Module,
+        client: Client,
+        x_B: Tensor,
+        y_B: Tensor,
+        additions: Additions,
+        losses: list[Tensor],
+    ) -> Tensor:
+        """Compute a step's gradient, append its loss to ``losses``, and return the loss with the term."""
+        model.zero_grad()
+        parts, size = [], self._local.batch_size or len(y_B)
+        shares = self._network.shares(x_B, y_B, size)  # several under ``accumulate``
+        for x, y, share in zip(x_B.split(size), y_B.split(size), shares, strict=True):
+            with torch.enable_grad():
+                loss = client.loss(model, x, y)
+                loss = loss if len(y) == len(y_B) else loss * share
+                loss.backward()
+            parts.append(loss.detach())
+        losses.append(functools.reduce(torch.add, parts))
+        whole = losses[-1] + additions.add_gradient()
+        if self._local.clip_norm is not None:
+            nn.utils.clip_grad_norm_(model.parameters(), self._local.clip_norm)
+        return whole
+
+    def create(self, model: nn.Module, client: Client, lr: float, kept: dict[str, Any]) -> tuple[Any, Any]:
+        """Return the optimiser and the scheduler or None, with the state that the client has kept."""
+        optimizer: Any = _create_checked("optimizer", lambda: self._optimizer(model, client, lr))
+        own = {id(p) for p in model.parameters()}
+        if not any(id(p) in own for group in optimizer.param_groups for p in group["params"]):
+            raise ConfigError(
+                "Local.optimizer returns an optimiser that has none of the parameters of the model that it received, "
+                "so the client would learn nothing. Write lambda model: torch.optim.SGD(model.parameters(), ...)."
+            )
+        make = self._scheduler
+        scheduler = make and _create_checked("scheduler", lambda: make(optimizer, client=client))
+        if isinstance(scheduler, ReduceLROnPlateau) and not self._local.train:
+            raise ConfigError(
+                "Local.scheduler takes a step after every batch, but ReduceLROnPlateau needs a validation loss. Use "
+                "another scheduler, or write the loop yourself as Local.train."
+            )
+        if "optimizer" in kept and kept.get("settings", self._settings) != self._settings:
+            _restore_with_new_settings(optimizer, scheduler, kept)
+        elif "optimizer" in kept:
+            _restore(optimizer, scheduler, kept)
+        return optimizer, scheduler
+
+
+def _restore(optimizer: Any, scheduler: Any, kept: dict[str, Any]) -> None:
+    rates = [group.get("lr") for group in optimizer.param_groups]
+    optimizer.load_state_dict(kept["optimizer"])
+    if scheduler is not None:
+        scheduler.load_state_dict(kept["scheduler"])
+    for group, rate in zip(optimizer.param_groups, rates, strict=True):
+        if scheduler is None and rate is not None:  # this round's, not the last one's
+            group["lr"] = rate
+
+
+def _restore_with_new_settings(optimizer: Any, scheduler: Any, kept: dict[str, Any]) -> None:
+    """Continue after population-based training has changed numbers, which torch's state would overwrite.
+
+    The scheduler takes all its steps again, so that it is where its new settings would have led.
+    """
+    if scheduler is not None and not isinstance(scheduler, ReduceLROnPlateau):  # whose losses are gone
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # that it steps before the optimiser
+            for _ in range(kept["steps"]):
+                scheduler.step()
+    arguments = inspect.signature(type(optimizer)).parameters
+    # Other defaults are state, such as the count of steps of a schedule-free optimiser.
+    is_setting = lambda name: name != "params" and (name in arguments or name not in optimizer.defaults)
+    settings = [
+        {name: v for name, v in group.items() if is_setting(name)} for group in optimizer.param_groups
+    ]
+    optimizer.load_state_dict(kept["optimizer"])
+    for group, new in zip(optimizer.param_groups, settings, strict=True):
+        group.update(new)
+
+
+def _numbers_in(part: Any) -> list[Any]:
+    """Return those of a part's fields that are numbers, or lists of them."""
+    is_number = lambda value: isinstance(value, (int, float))
+    values = vars(part).values() if part is not None else ()
+    return [v for v in values if is_number(v) or (isinstance(v, tuple) and all(map(is_number, v)))]
+
+
+def _create_checked(field: str, create: Callable[[], Any]) -> Any:
+    """Create the user's optimiser or scheduler for a field of ``Local``, and check that it is one."""
+    try:
+        made = create()
+    except (TypeError, ValueError) as error:
+        iterates = "not iterable" in str(error) or "only optimize Tensors" in str(error)
+        hint = " It receives the model, or its parameters if it calls them params." if iterates else ""
+        raise ConfigError(f"Local.{field} cannot be created: {str(error).rstrip('.')}.{hint}") from error
+    if not hasattr(made, "step") or (field == "optimizer" and not hasattr(made, "param_groups")):
+        raise ConfigError(f"Local.{field} must return one {field} of torch, got {shown(made)}.")
+    return made
+
+
+@functools.cache
+def _wants_closure(kind: Any) -> bool:
+    """Return whether an optimiser's step cannot do without a closure, as that of LBFGS."""
+    closure = inspect.signature(kind.step).parameters.get("closure")
+    return closure is not None and closure.default is closure.empty
+
+
+def _switch(optimizer: Any, mode: str) -> None:
+    """Tell an optimiser that has modes, as a schedule-free one, that training begins or ends."""
+    if callable(getattr(optimizer, "train", None)) and callable(getattr(optimizer, "eval", None)):
+        getattr(optimizer, mode)()

@@ -1,0 +1,524 @@
+"""A host: the clients of one process, on one device. Each Ray actor has one; without Ray there is a single host.
+
+It holds their data, network, kept rows and training memory. ``_exchange/channel/block_reply.py`` runs exchanges on it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import gc
+import time
+import warnings
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple, TypeVar
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from raysim import old_names
+from raysim._clients.backends import FORMS, Form, Own, Plain
+from raysim._clients.backends.gradient_check import can_stack
+from raysim._clients.batches import Batches
+from raysim._clients.client_kinds import SERVER, Kinds
+from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, MeasuredSets
+from raysim._clients.datasets.examples_on_disk import examples_of
+from raysim._clients.datasets.file_array import CorpusArray, FileArray
+from raysim._clients.datasets.shared_examples import ExampleSequences
+from raysim._clients.hardware import global_generators, gpu_memory, memory_estimate
+from raysim._clients.hardware.memory_alignment import align_tensor
+from raysim._clients.hardware.out_of_memory_retry import Stacks, out_of_memory
+from raysim._clients.hardware.server_on_device import ServerOnDevice
+from raysim._clients.neural_network.functional_call import FEW, NetworkFacts, NetworkFunction, tensor_named
+from raysim._clients.neural_network.tensors import as_tensor
+from raysim._clients.public_examples import PublicExamples, public_examples
+from raysim._clients.round_plan import RoundPlan, Shards, Tasks
+from raysim._clients.rows.client_kind_store import KindRows
+from raysim._clients.rows.gossip_mixing import Mixing, columns_of, mix
+from raysim._clients.rows.personal_layers import layout_of
+from raysim._clients.rows.row_store import RowStore
+from raysim._clients.rows.sent_updates import SentUpdates
+from raysim._clients.training.local_training import LocalStep, LocalTraining
+from raysim._clients.user_training.client_loaders import ClientLoaders
+from raysim._clients.user_training.client_modules import Modules
+from raysim._clients.user_training.function_device import FunctionDevice
+from raysim._clients.user_training.plain_network import function_of
+from raysim._core import streams
+from raysim._core.gpu_arithmetic import Arithmetic, with_gpu_arithmetic
+from raysim._core.interfaces import Dataset
+from raysim._core.local_training import Local
+from raysim._core.machine import large_vectors
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import GpuMemoryWarning
+
+T = TypeVar("T")
+DRAW = 1 << 20  # examples drawn at once: few calls, and a few megabytes
+TOO_MUCH_DATA = (
+    "The data would leave too little memory on the GPU, so every batch is sent from main memory, which is slower. Each "
+    "actor on a GPU has its own copy of the data: fewer actors per GPU (a larger gpus_per_actor) have more room."
+)
+
+
+class ClientError(RuntimeError):
+    """Code that ran for a client failed. The message names the client and the round, and has the original traceback."""
+
+    is_about_input = True
+
+
+@dataclass
+class Setup:
+    """An experiment ready to run on a host, with its data loaded and every choice made.
+
+    Args:
+        dataset: arrays, the training ones stored client after client.
+        shards: which of them belong to which client.
+        module: the network, as initialised.
+        local: local training.
+        seed: the experiment's seed.
+        form: execution form (see ``backends``).
+        facts: results of the checks of the network.
+        precision: see ``Execution``.
+        keep: see ``Simulation``.
+        visitors: number of clients that each host will have trained when the run ends; 0 if unknown.
+        arithmetic: how GPUs compute.
+        kinds: the networks of the clients; None if all have ``module``.
+    """
+
+    dataset: Dataset
+    shards: Shards
+    module: nn.Module
+    local: Local
+    seed: int
+    form: str
+    facts: NetworkFacts = field(default_factory=NetworkFacts)
+    precision: str = "float32"
+    keep: tuple[str, ...] = ()
+    visitors: int = 0
+    arithmetic: Arithmetic = field(default_factory=Arithmetic)
+    kinds: Kinds | None = None
+
+    def __post_init__(self) -> None:
+        """Refuse a worker's whole corpus as a batch, and an objective for inputs without a gradient."""
+        if isinstance(self.dataset.x_train, CorpusArray) and self.local.batch_size is None:
+            most = int(self.shards.sizes_N.max())
+            what = f"Without Local.batch_size a step has all {most:,} windows of a worker, whose logits"
+            memory_estimate.require(
+                what, float(most) * memory_estimate.bytes_of_outputs(self.dataset), "Set batch_size."
+            )
+        kind, objective = self.dataset.x_train.dtype, self.local.objective
+        tokens = [given.name for given in self.dataset.inputs if given.dtype != "float32"]
+        if objective is not None and tokens:
+            raise ConfigError(
+                f"Local.objective {type(objective).__name__} changes inputs by small amounts, but the input "
+                f"{tokens[0]} of these data has integers or booleans. Leave the objective out."
+            )
+        if objective is not None and not np.issubdtype(kind, np.floating):
+            raise ConfigError(
+                f"Local.objective {type(objective).__name__} changes inputs by small amounts, but the inputs of these "
+                f"data are tokens ({kind}). Use data with floating-point inputs, or leave the objective out."
+            )
+
+
+class DrawnBatches(NamedTuple):
+    """Batches of clients first..end-1 of a plan with the clients ``ids_C``."""
+
+    ids_C: np.ndarray
+    first: int
+    end: int
+    batches: Batches
+
+
+class Host:
+    """Data, network and memory of the clients in one process, on one device.
+
+    Args:
+        setup: the experiment, ready to run.
+        device: where to compute.
+        parent: if clients are of several kinds, each kind has a host. They share the data of this one, which has the
+            server's network.
+        kind: the number of that kind.
+    """
+
+    def __init__(
+        self, setup: Setup, device: torch.device | str = "cpu", parent: Host | None = None, kind: int = 0
+    ) -> None:
+        self._parent = parent
+        self.kind = kind
+        self.kinds: Kinds | None = parent.kinds if parent else setup.kinds
+        self._of_kinds: list[Host] = []
+        self.device, self._setup, data = torch.device(device), setup, setup.dataset
+        self.arithmetic, self.seed, self.module = setup.arithmetic, setup.seed, setup.module
+        few = as_tensor(data.x_train[:FEW])
+        self.network = function_of(setup.module, data.loss, self.device, setup.facts, few)
+        share_initial(self.network, setup.module)
+        self.network.autocast = setup.precision != "float32"
+        self.streamed = not _fits(data, self.device)
+        """True if the data stay in the host's memory, and batches are sent to the GPU."""
+        self._load()
+        self.rows, self.sent = RowStore(self.device, setup.visitors), SentUpdates()
+        self.held: dict[int, Any] = {}
+        """Sums that the server may still collect, by ticket (see ``_exchange/channel/at_server/lazy_means.py``)."""
+        self.server = ServerOnDevice()
+        self.layout = layout_of(self.network, setup.keep)
+        self.local = self.layout.local(setup.local)
+        self.loaders = ClientLoaders(data, setup.shards, self.local, self.network.inputs)
+        self.evaluation_device = FunctionDevice(
+            self.device, self.arithmetic, self.loaders.has_arrays, trains=False
+        )
+        owner = parent or self
+        self.stacks = Stacks(self.device, owner.release, owner.leave_device)
+        self.costs: dict[Hashable, Any] = {}
+        """The memory that each kind of work takes on a GPU, as ``gpu_batch_size.py`` has measured it."""
+        self._buffer = torch.empty(0)
+        self.set_form(setup.form)
+        tested = self.device.type == "cpu" and not self.network.autocast  # before the run
+        if self.form.stacks and not (tested or can_stack(self.network, self.examples, self.form)):
+            self.set_form("loop")
+        if setup.kinds:
+            self._of_kinds = [self._host_for(setup.kinds, g) for g in range(len(setup.kinds))]
+            self.rows = KindRows([host.rows for host in self._of_kinds], setup.kinds.kind_N)
+        if self.device.type != "cpu":
+            gc.collect()  # sizes of stacks must not depend on when garbage is collected
+        self.on_device = gpu_memory.allocated_bytes(self.device)
+        """Bytes of data and network on a GPU, before anything is computed."""
+        self.own_code = global_generators.has_own_code((setup.local, data.loss, data.augment))
+        """True if local training runs code of the user's, which may draw from the global generators."""
+        # Data in a file are always streamed, so they need no warning.
+        self._must_warn = self.streamed and not isinstance(data.x_train, FileArray)
+
+    def _host_for(self, kinds: Kinds, kind: int) -> Host:
+        checked = kinds.checked[kind]
+        visitors = self._setup.visitors * int(kinds.clients_G[kind]) // len(kinds.kind_N)
+        setup = replace(self._setup, module=kinds[kind].module, form=checked.form, facts=checked.facts)
+        return Host(replace(setup, visitors=visitors, kinds=None), self.device, self, kind)
+
+    def of_kind(self, kind: int | None) -> Host:
+        """Return the host with the network of a kind; this one for None or ``SERVER``."""
+        return self if kind is None or kind == SERVER else self._of_kinds[kind]
+
+    def _row_of(self, x: Tensor | np.ndarray, kind: int) -> Tensor:
+        assert self.kinds is not None
+        return self.kinds.cut(x if isinstance(x, Tensor) else as_tensor(x), kind)
+
+    @property
+    def workspace(self) -> Host:
+        """The host itself."""
+        old_names.warn("Host.workspace", "the host itself")
+        return self
+
+    @property
+    def dataset(self) -> Dataset:
+        """The experiment's data, on the CPU."""
+        return self._setup.dataset
+
+    @property
+    def classes(self) -> int:
+        """Number of classes, tokens or target columns of the data."""
+        return self._setup.dataset.outputs
+
+    def expect(self, ids_C: np.ndarray) -> None:
+        """Prepare for an exchange with these clients."""
+        self.rows.expected = ids_C
+        if self._must_warn:
+            self._must_warn = False
+            warnings.warn(TOO_MUCH_DATA, GpuMemoryWarning, stacklevel=3)
+
+    # ---- rows that clients keep ------------------------------------------------------------------------------
+
+    def pick(self, name: str, ids: np.ndarray, turn: tuple[int, int] | None = None) -> np.ndarray:
+        """Return copies of some clients' rows for another process; of their columns in a turn of a ``Mixing``."""
+        if turn is None:
+            return self.rows.pick(name, ids).cpu().numpy()
+        self.rows.require_slots(ids, name)
+        return self.rows.pick(name, ids, columns_of(turn, self.rows, name)).cpu().numpy()
+
+    @with_gpu_arithmetic
+    def mix(self, name: str, mixing: Mixing, halo_ids: Sequence[np.ndarray] = (), *halo: np.ndarray) -> int:
+        """Replace rows ``name`` of the mixing's clients by weighted sums of their neighbours'; return their width.
+
+        Args:
+            name: name of the rows.
+            mixing: rows of the matrix for clients of this host.
+            halo_ids: neighbours on other hosts, by host.
+            halo: their rows, as ``pick`` gives them for the mixing's turn.
+        """
+        # Safe to retry: mix replaces the rows only at its end.
+        self.stacks.alone(lambda: mix(self.rows, name, mixing, halo_ids, list(map(as_tensor, halo))))
+        return self.rows.widths[name]
+
+    # ---- evaluation ------------------------------------------------------------------------------------------
+
+    @with_gpu_arithmetic
+    def evaluate(
+        self, x: Tensor | np.ndarray, chunks: list[int], part: str = TEST, kind: int | None = None
+    ) -> list[tuple[float, float | None, int]]:
+        """Loss sum, hit sum and number of examples of each chunk of a set (see ``evaluation_sets.py``)."""
+        if kind is not None:
+            return self.of_kind(kind).evaluate(self._row_of(x, kind), chunks, part)
+        x_P, network = self.model_here(x), self.network
+        return self.by_examples(chunks, part, lambda x_n, y_n: network.evaluate(x_P, x_n, y_n))
+
+    @with_gpu_arithmetic
+    def scores(
+        self, x: Tensor | np.ndarray, chunks: list[int], part: str, outputs: bool, kind: int | None = None
+    ) -> list[EvalResults]:
+        """Score the model on each example of some chunks.
+
+        Args:
+            x: the model.
+            chunks: numbers of the chunks.
+            part: name of the set.
+            outputs: return the model's outputs too.
+            kind: score only the network of this kind of client.
+        """
+        if kind is not None:
+            return self.of_kind(kind).scores(self._row_of(x, kind), chunks, part, outputs)
+        x_P, network = self.model_here(x), self.network
+
+        def score(x_n: Tensor, y_n: Tensor) -> EvalResults:
+            out_n = network.eval_outputs(x_P, x_n)
+            return EvalResults.of(*network.loss_and_hits(out_n, y_n), out_n if outputs else None)
+
+        return self.by_examples(chunks, part, score)
+
+    @functools.cached_property
+    def modules(self) -> Modules:
+        """Makes ordinary modules for an evaluation function."""
+        return Modules(self.module, self.network)
+
+    def model_here(self, x: Tensor | np.ndarray) -> Tensor:
+        """Return a model from the coordinator on this device."""
+        x_P = self.server.instead_of(x) if isinstance(x, Tensor) else as_tensor(x)
+        return self.stacks.alone(lambda: align_tensor(x_P.to(self.device)))
+
+    def by_examples(self, chunks: list[int], part: str, measure: Callable[[Tensor, Tensor], T]) -> list[T]:
+        """``measure(x_n, y_n)`` for each chunk of a set, or for parts of it where memory does not suffice."""
+        results = []
+        for c in chunks:
+            attempt = lambda a, b, c=c: measure(*(t[a:b] for t in self.measured.chunk(part, c)))
+            seeded = global_generators.seeded(self.seed, "evaluation", part, c)
+            with seeded if self.own_code else contextlib.nullcontext():
+                results += self.stacks.over(
+                    "evaluation", 0, self.measured.size(part, c), attempt, unit="example"
+                )
+        return results
+
+    # ---- forms -----------------------------------------------------------------------------------------------
+
+    def set_form(self, form: str) -> None:
+        """Switch to another execution form, which may take more or less memory."""
+        self.stacks.most.clear()
+        self.costs.clear()
+        self.form_name = form
+        if (
+            self._setup.kinds
+        ):  # nobody trains the server's network here, and it may not suit the clients' form
+            form = "loop"
+        if form == "own" and self.local.is_own:
+            self.form: Form = Own(self.network, self.module, self.local, self.loaders, self.arithmetic)
+        elif form == "own":
+            self.form = Plain(self.network, self.local.objective)
+        else:
+            self.form = FORMS[form](self.network, self.local.objective)
+        self.width = self.largest_batch() if self.form.fixed_width else None
+        self._drawn: DrawnBatches | None = None
+
+    @with_gpu_arithmetic
+    def time_form(self, form: str, plan: RoundPlan) -> float:
+        """Switch to a form; return its seconds for the first block after a warm-up, or infinity if it fails."""
+        self.set_form(form)
+        try:
+            x_P = self.network.initial().to(self.device)
+            self._train_once(plan, x_P)
+            begin = time.perf_counter()
+            self._train_once(plan, x_P)
+            return time.perf_counter() - begin
+        except (RuntimeError, NotImplementedError, AssertionError, ValueError):
+            return float("inf")
+
+    def _train_once(self, plan: RoundPlan, x_P: Tensor) -> None:
+        step = LocalStep(self.local.optimizer, 0.0)
+
+        def attempt(a: int, b: int) -> None:
+            x_CP, batches = self.buffer(b - a), self.batches(plan, a, b)
+            self.form.train(LocalTraining(x_CP=x_CP, start=x_P, batches=batches, step=step))
+
+        list(self.stacks.over("timing", 0, int(plan.bounds[1]), attempt))
+        if self.device.type == "cuda":
+            torch.cuda.synchronize()
+
+    # ---- data ------------------------------------------------------------------------------------------------
+
+    @functools.cached_property
+    def public(self) -> PublicExamples:
+        """The public examples, which move to the device when clients first read them."""
+        return public_examples(self._setup.dataset, self.device)
+
+    def largest_batch(self) -> int:
+        """Number of examples in the largest batch."""
+        largest = int(self.examples.shards.sizes_N.max())
+        return min(largest, self.local.examples_per_step or largest)
+
+    def batches(self, plan: RoundPlan, begin: int, end: int) -> Batches:
+        """This round's batches of clients begin..end-1 of the plan, drawn for many blocks at once."""
+        if (
+            self._drawn is None
+            or self._drawn.ids_C is not plan.ids_C
+            or not self._drawn.first <= begin < end <= self._drawn.end
+        ):
+            steps = plan.steps_C(self.local, self.examples.shards.sizes_N[plan.ids_C])
+            last = end
+            if end < len(plan.ids_C):
+                last = max(end, begin + self._drawn_at_once(plan, begin, steps))
+            ids, tasks = plan.ids_C[begin:last], plan.tasks.of(slice(begin, last))
+            draws = self.network.draws or self.local.objective is not None
+            if draws or self.local.shuffle or self.local.train or self.examples.augment:
+                key_C = self.keys_on_cpu(plan.round, ids, tasks)
+            else:  # nothing reads them
+                key_C = torch.zeros(len(ids), dtype=torch.int64)
+            keys = self.network.keyed or draws
+            steps_C = steps[begin:last]
+            sequences = self.sequences(self.local, plan.round, ids, steps_C)
+            drawn = Batches(
+                self.local, self.examples, ids, key_C, self.width, keys, draws, steps_C, sequences
+            )
+            self._drawn = DrawnBatches(plan.ids_C, begin, last, drawn)
+        return self._part(self._drawn, plan, begin, end)
+
+    def sequences(
+        self, local: Local, round: int, ids_C: np.ndarray, steps_C: np.ndarray, purpose: str = ""
+    ) -> ExampleSequences | None:
+        """Return what clients read in a round, if all rounds have these steps; None unless they share the examples.
+
+        Each purpose has epochs of its own.
+        """
+        sharing = self.examples.shards.sharing
+        if sharing is None:
+            return None
+        key = int(streams.key(self.seed, "shared examples", purpose))
+        return sharing.sequences(local, key, ids_C, round * sharing.examples_per_round(local, steps_C))
+
+    def _drawn_at_once(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
+        """Return how many clients, from ``begin`` on, see ``DRAW`` examples together."""
+        sizes = self.examples.shards.sizes_N[plan.ids_C[begin:]]
+        numbers = steps_C[begin:] * np.minimum(sizes, self.local.examples_per_step or sizes)
+        return int(np.searchsorted(np.cumsum(numbers), DRAW))
+
+    def _part(self, drawn: DrawnBatches, plan: RoundPlan, begin: int, end: int) -> Batches:
+        """Some clients' batches, linked to those of the next block if these have been drawn."""
+        part = drawn.batches.part(begin - drawn.first, end - drawn.first, self.width)
+        bound = int(plan.bounds.searchsorted(end, side="right"))
+        if bound < len(plan.bounds) and plan.bounds[bound] <= drawn.end:
+            part.next = lambda: self._part(drawn, plan, end, int(plan.bounds[bound]))
+        return part
+
+    def keys(self, round: int, ids_C: np.ndarray, tasks: Tasks, *purpose: str) -> Tensor:
+        """A random key for each client in its round, [C]; with a purpose, for that purpose alone."""
+        return self.keys_on_cpu(round, ids_C, tasks, *purpose).to(self.device)
+
+    def keys_on_cpu(self, round: int, ids_C: np.ndarray, tasks: Tasks, *purpose: str) -> Tensor:
+        """The same keys, before they are sent to the device."""
+        round_C = round if tasks.round_C is None else torch.from_numpy(tasks.round_C)
+        return streams.key(self.seed, round_C, "client", torch.from_numpy(ids_C), *purpose)
+
+    def use_data_of(self, round: int) -> None:
+        """Switch to the training data of a round, if attacks on data begin or end during the run."""
+        dataset = self._setup.dataset
+        if not dataset.from_round:
+            return
+        period = max(first for first in dataset.from_round if first <= round)
+        if period == self._period:
+            return
+        changes = dataset.from_round[period]
+        dataset = replace(dataset, **changes)
+        self.examples = self.measured.examples
+        if changes.keys() - {"items"}:
+            streamed = self.streamed or self.device.type != "cpu"  # a second copy would cost a GPU's memory
+            self.examples = examples_of(dataset, self._setup.shards, self.device, streamed)
+        self.loaders.use(dataset)
+        self._period = period
+        self._drawn = None
+
+    def _load(self) -> None:
+        """Bring the data to the device, or to where their batches are read from."""
+        self._period: int | None = None
+        if self._parent:
+            self.measured = self._parent.measured
+            self.examples = self.measured.examples
+            return
+        dataset, shards = self._setup.dataset, self._setup.shards
+        try:
+            self.examples = examples_of(dataset, shards, self.device, self.streamed)
+            self.measured = MeasuredSets(dataset, self.examples, self.streamed)
+        except Exception as error:
+            if self.streamed or self.device.type == "cpu" or not out_of_memory(error):
+                raise
+        else:
+            return
+        self.streamed = True  # other programs use the GPU's memory
+        self._load()
+
+    # ---- memory ----------------------------------------------------------------------------------------------
+
+    def buffer(self, rows: int) -> Tensor:
+        """Memory to train in, [rows, P]; every call returns the same memory."""
+        if len(self._buffer) < rows:
+            self._buffer = torch.empty(0)  # before the larger one is allocated
+            self._buffer = large_vectors.empty(self._buffer.to(self.device), (rows, self.network.P))
+        return self._buffer[:rows]
+
+    @contextlib.contextmanager
+    def suspend_compiling(self) -> Iterator[None]:
+        """Train without ``torch.compile`` in this context, for work of other shapes than the run's."""
+        form, self.form = self.form, self.form.eager_form()
+        try:
+            yield
+        finally:
+            self.form = form
+
+    def release(self) -> None:
+        """Free memory that is kept from one block to the next."""
+        self._buffer, self._drawn = torch.empty(0), None
+        self.form.release()
+        self.examples.release()
+        for host in self._of_kinds:
+            host.release()
+
+    def leave_device(self) -> bool:
+        """Move the server's state to the host's memory, then clients' rows, then the data; False if none is left."""
+        if self.server.state is not None:
+            self.server.leave()
+            return True
+        if self.rows.leave_device():
+            return True
+        if self.device.type == "cpu" or not self.measured.examples.in_memory:
+            return False
+        hosts = [self, *self._of_kinds]
+        for host in hosts:
+            del host.examples, host.measured  # first, to have room for the others
+        for host in hosts:
+            host.streamed = True
+            host._load()
+        return True
+
+
+def share_initial(network: NetworkFunction, module: nn.Module) -> None:
+    """Let a network use the initial parameters of the module that it was copied from, and free its own.
+
+    Nothing writes to them: clients bring their own, and a network that changes its parameters has been refused.
+    """
+    parameters = network.parameters
+    for name in network.columns:
+        own, same = parameters.named[name], tensor_named(module, name)
+        if own.device == same.device and own.stride() == same.stride():
+            own.data = same.data
+    parameters.initial = [p.data for p in parameters.named.values()]
+
+
+def _fits(dataset: Dataset, device: torch.device) -> bool:
+    """Return whether the data leave at least half of the device's memory free."""
+    most = gpu_memory.usable(device)
+    arrays = (dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test)
+    return most is None or sum(array.nbytes for array in arrays) <= most // 2

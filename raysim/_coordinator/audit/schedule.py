@@ -1,0 +1,149 @@
+"""When a run is audited, and what a fault means for it.
+
+Audits are due before round 1, and after rounds 1, 2, 4, 8, ... and the last. Some are left out if all would take more
+than a hundredth of the run's work. Work is counted in operations and not in seconds, so that the same experiment always
+has the same audits.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+import warnings
+from collections.abc import Callable
+
+import numpy as np
+from torch import Tensor, nn
+
+from raysim._clients.backends.fused_choice import STAGES, STEP
+from raysim._clients.execution import usual_batch
+from raysim._clients.neural_network.buffers_and_frozen_weights import NeedsPlainCopies
+from raysim._clients.optimizer_formulas import as_sgd, declares
+from raysim._coordinator.audit.on_worker import Audit
+from raysim._coordinator.prepare import Prepared
+from raysim._core import streams
+from raysim._core.server import Server
+from raysim._core.warning_categories import TrainingWarning
+from raysim.models.custom import is_users
+
+SHARE = 0.01
+FREE = 7e9
+"""Operations, about 0.15 s, that audits of a user's network may take in any run."""
+BATCHES, PASSES = 14, 300
+"""The work of an audit: so many steps through torch's layers, and operations for each parameter."""
+KEEPS_FORM = (
+    "{} An earlier release of raysim began this run, so it keeps its backend, and its results are not those of "
+    "PyTorch. To correct that, run its experiment.yaml again."
+)
+
+FindFault = Callable[[Audit, Tensor], str]
+
+
+class Auditor:
+    """Audits one run, or a stack of trials.
+
+    Args:
+        ready: the experiment.
+        trials: how many such runs the audits stand for.
+    """
+
+    def __init__(self, ready: Prepared, trials: int = 1) -> None:
+        self._ready = ready
+        self._trials = trials
+        self._done = -1  # the round of the last audit
+        facts = ready.network.facts
+        self._active = not facts.plain and not facts.uncalled
+
+    def check(self, server: Server, find_fault: FindFault, anyway: bool = False) -> None:
+        """Audit the global model if that is due.
+
+        Args:
+            server: the server after a round, or before the first.
+            find_fault: runs an audit on a host.
+            anyway: audit in any round: the run ends early, or an earlier release has run it so far.
+
+        Raises:
+            NeedsPlainCopies: the audit has found a fault.
+        """
+        if not self._active or server.round == self._done:
+            return
+        if (0 if anyway else server.round) not in self._rounds:
+            return
+        server.fetch_model()
+        fault = next(
+            filter(None, (find_fault(audit, server.x_P) for audit in self._audits(server.round))), ""
+        )
+        self._done = server.round
+        if not fault:
+            return
+        facts = self._ready.network.facts
+        if not facts.keeps_form:
+            raise NeedsPlainCopies.because(fault, facts.state)
+        self._active = False
+        warnings.warn(KEEPS_FORM.format(fault), TrainingWarning, stacklevel=2)
+
+    @functools.cached_property
+    def _rounds(self) -> list[int]:
+        """The rounds after which the run is audited."""
+        ready = self._ready
+        rounds = ready.simulation.rounds
+        by_importance = [0, rounds, *(1 << n for n in reversed(range((max(rounds, 1) - 1).bit_length())))]
+        audit, run = self._work()
+        if is_users(ready.simulation.model):
+            number = max(1, max(FREE, SHARE * run) // audit)
+        else:  # which the tests hold to PyTorch, so that a second copy of a large one is not worth its memory
+            number = 0 if ready.large else max(audit <= FREE, SHARE * run // audit)
+        return by_importance[: int(number)]
+
+    def _work(self) -> tuple[float, float]:
+        """Return the operations of an audit, and those of the whole run."""
+        ready = self._ready
+        network = ready.network
+        local = ready.simulation.local
+        example = 6 * (network.P if network.chain else max(network.P, network.activations(_inputs_of_unit)))
+        call = STEP * max(1, sum(1 for _ in network.module.modules()) / STAGES)
+        audit = BATCHES * (call + usual_batch(ready.shards, local) * example) + PASSES * network.P
+        client = float(local.work_of(ready.shards.sizes_N).mean()) * example
+        if ready.form in ("loop", "own"):
+            client += float(local.steps_of(ready.shards.sizes_N).mean()) * call / 2
+        return audit, self._trials * ready.simulation.rounds * ready.cohort * client
+
+    def _audits(self, round: int) -> list[Audit]:
+        """Choose clients of each kind: at first those with the most unusual batches, later one of a round."""
+        ready = self._ready
+        local = ready.simulation.local
+        is_first = not round or (ready.network.facts.keeps_form and self._done < 0)
+        ids_C = np.arange(ready.shards.number) if is_first else ready.plan(round - 1).ids_C
+        kind_C = ready.kinds.kind_N[ids_C] if ready.kinds else np.zeros(len(ids_C))
+        like = as_sgd(local.optimizer) if declares(local.optimizer, "formula") else None
+        audits = []
+        for kind in np.unique(kind_C):
+            ids_K = ids_C[kind_C == kind]
+            size_K = ready.shards.sizes_N[ids_K]
+            if not is_first:
+                places = streams.integers(
+                    streams.key(ready.simulation.seed, round, "audit"), len(ids_K), 1
+                ).tolist()
+            else:
+                places = _with_extreme_batches(size_K, local.examples_per_step)[: len(self._rounds)]
+            for k in places:
+                trains = ready.form != "own" and local.steps != 0 and bool(size_K[k])
+                pair = [k] if ready.large else [int(size_K.argmax()), k]
+                audits.append(Audit(round, ids_K[pair], trains, like))
+        return audits
+
+
+def _with_extreme_batches(size_K: np.ndarray, batch: int | None) -> list[int]:
+    """Return the place of a client with the largest batch, and of another if it has the smallest."""
+    batch = batch or int(size_K.max())
+    largest_K = np.minimum(size_K, batch)
+    smallest_K = (size_K - 1) % batch + 1
+    first = int(np.argmax(largest_K * (batch + 1) - smallest_K))
+    second = int(smallest_K.argmin())
+    return [first, second] if smallest_K[second] < smallest_K[first] else [first]
+
+
+def _inputs_of_unit(layer: nn.Module) -> int:
+    """Return the multiplications for each output of a linear layer or a convolution; 1 for other layers."""
+    weight = layer._parameters.get("weight")
+    return 1 if weight is None or isinstance(layer, nn.Embedding) else math.prod(weight.shape[1:])

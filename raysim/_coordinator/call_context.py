@@ -1,0 +1,88 @@
+"""What a call of a job knows of its surroundings, whether it runs in the job's own process or on a worker."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from raysim._clients.worker import ClientError
+from raysim._coordinator.listeners.events import interruptible
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
+from raysim._core.user_code.errors import as_raised, short_traceback
+from raysim._core.warning_categories import WarningRecord, warn_of
+
+if TYPE_CHECKING:
+    from raysim._actors.cluster.driver_node import DriverNode
+
+T = TypeVar("T")
+LONG = 2.0  # seconds of a call beside which a collection of garbage, a tenth of a second, costs little
+
+STOPPING = threading.Event()
+"""Set when this process's call is to end after the round in progress, with a checkpoint."""
+
+driver: DriverNode | None = None
+"""In a worker, the node that has the job's data and folder."""
+
+pipe: Any = None
+"""In a worker of the job's own machine, its connection to the job."""
+_SENDING = threading.RLock()
+
+
+def send_to_job(message: Answer | Callable[[], object]) -> None:
+    """Send an answer through ``pipe``, or a function for the job's process to call."""
+    with _SENDING:
+        pipe.send(message)
+
+
+class JobStopped(KeyboardInterrupt):
+    """Ends a search because of a signal, or an error elsewhere in its job. The job then raises that cause."""
+
+
+@dataclass(frozen=True)
+class Answer:
+    """A call's result, or its error with the traceback; and its warnings."""
+
+    result: Any = None
+    error: BaseException | None = None
+    warnings: tuple[WarningRecord, ...] = ()
+
+    def unpack(self) -> Any:
+        """Give the warnings again, and return the result or raise the error."""
+        warn_of(self.warnings)
+        if self.error is not None:
+            raise as_raised(self.error)
+        return self.result
+
+
+@contextlib.contextmanager
+def defer_signals() -> Iterator[None]:
+    """Let Ctrl-C set ``STOPPING``, and raise only at the end, so that a run in its last round is still stored."""
+    try:
+        with interruptible(STOPPING.set):
+            yield
+        if STOPPING.is_set():
+            raise KeyboardInterrupt
+    finally:
+        STOPPING.clear()
+
+
+def call_and_collect(function: Callable[[], T]) -> T:
+    """Make a call. A run's objects refer to each other, so its data and rows would else outlast many further runs."""
+    begin = time.monotonic()
+    result = function()
+    if time.monotonic() - begin > LONG:
+        gc.collect()
+    return result
+
+
+def error_text(error: Exception) -> str:
+    """Return an error's traceback, or only its message if that is written for users."""
+    if isinstance(error, (ConfigError, DataError)):
+        return str(error)
+    return f"ClientError: {error}" if isinstance(error, ClientError) else short_traceback(error)

@@ -1,0 +1,549 @@
+"""The coordinator runs an experiment round by round.
+
+Everything it decides is a function of the experiment, so that a run gives the same bits wherever it runs and however
+often it is interrupted. ``run_driver.py`` prepares its inputs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+import math
+import tempfile
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal, cast
+
+from torch import Tensor
+
+from raysim._clients.hardware import global_generators
+from raysim._clients.round_plan import RoundPlan
+from raysim._clients.row_layout import Layout
+from raysim._clients.training.per_layer_optimizer import with_layers
+from raysim._coordinator.audit.schedule import Auditor
+from raysim._coordinator.listeners import heartbeat
+from raysim._coordinator.listeners.events import EventLog
+from raysim._coordinator.measuring.cohort_table import cohort_table, losses
+from raysim._coordinator.measuring.evaluating import before_evaluation, measure, require_apart
+from raysim._coordinator.measuring.examples_seen import examples_seen
+from raysim._coordinator.measuring.function_evaluating import evaluator_of
+from raysim._coordinator.outcome import Outcome, Tally
+from raysim._coordinator.preparation.server_hardware import stepper_for
+from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.privacy.guarantee import Guarantee
+from raysim._coordinator.rounds.asynchronous import AsynchronousRounds
+from raysim._coordinator.rounds.ring_rounds import RingRounds
+from raysim._coordinator.rounds.rounds import Rounds
+from raysim._coordinator.rounds.timed_round import TimedRounds
+from raysim._coordinator.rounds.unused_settings import check_training
+from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
+from raysim._coordinator.run_folder.writer import RunRecord
+from raysim._coordinator.worker_group import HostLost, NoHosts, RunFleet
+from raysim._core.common.tensor_serialisation import require_storable
+from raysim._core.common.token_counts import tokens_per_example
+from raysim._core.machine import large_vectors
+from raysim._core.optimizer import Optimizer
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.server import Deferred, Server, copy_server
+from raysim._core.warning_categories import InfrastructureWarning, TrainingWarning
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.channel.at_server.by_client_kind import with_unheld_weights
+from raysim._exchange.channel.at_server.in_id_order import as_rule_sees
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.hierarchical import top_bits
+from raysim._exchange.clock.base_classes import NoMoreRounds
+from raysim._exchange.clock.round_clock import times_of
+from raysim._exchange.rule import Rule
+from raysim._experiment.rule_checks import warn_of_unread
+from raysim._experiment.stopping import Ending, require_counted, stops_of
+from raysim._report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
+
+if TYPE_CHECKING:
+    from pandas import DataFrame
+
+RETRIES = 3  # losing more hosts in a row points to a persistent fault
+
+Verdict = Literal["counted", "over budget", "diverged"]
+"""What becomes of a round. After the last two, the run ends with the server from before it."""
+
+
+class Coordinator:
+    """Runs one experiment and notifies its listeners of events.
+
+    The first listener is the record, so that every event is on disk before the others receive it. Then come
+    ``listeners``, and ``log``, which passes events on to the user's process. Stop rules are not listeners: ``ending``
+    decides whether a round counts, and whether another one follows.
+
+    Args:
+        ready: the prepared experiment.
+        fleet: the hosts of its clients.
+        log: receives events, and signals when the run should stop.
+        record: writes the run's folder; None to write nothing.
+        listeners: additional listeners in this process.
+    """
+
+    def __init__(
+        self,
+        ready: Prepared,
+        fleet: RunFleet,
+        log: EventLog | None = None,
+        record: RunRecord | None = None,
+        *listeners: Listener,
+    ) -> None:
+        self.ready = ready
+        self.simulation = ready.simulation
+        self.fleet = fleet
+        self.log = log or EventLog()
+        self.record = record or RunRecord()
+        self.listeners: tuple[Listener, ...] = (self.record, *listeners, self.log)
+        self._stepper = stepper_for(ready, fleet)
+        self.evaluator = evaluator_of(ready, fleet)
+        self._guarantee = Guarantee(ready)
+        self._auditor = Auditor(ready)
+        self.server = Server(ready.initial())
+        self._tokens_per_example = tokens_per_example(ready.setup.dataset.y_train)
+        self.tally = self._new_tally()
+        require_counted(self.simulation, self.tally.row())
+        self.rows: list[dict[str, Any]] = []  # metrics of every evaluated round
+        self.tables: list[DataFrame] = []  # metrics of each client, in the order of the rounds
+        self.cohorts: list[DataFrame] = []  # clients of the last rounds, until they are written
+        self.measured: dict[str, float] = {}  # what clients reported in the last round
+        self.ending = Ending(ready.simulation)
+        self.keeps_rows = False  # whether clients keep rows, which are lost with their hosts
+        self.undoes_rows = True  # after a round beyond a budget; False if nothing reads them any more
+        self._has_trained = False  # in the current round
+        self._repeats = 0  # of the current round, after lost hosts
+        self._rollbacks = 0  # to the last checkpoint
+        self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
+        self._own_code = global_generators.has_own_code(ready.simulation)
+        self._rule = with_layers(ready.simulation.rule, ready.layout.shared_parameters)
+        if ready.channel.own_rule:
+            self._stepper.with_layers = functools.partial(_with_layers, ready.layout)
+        self.rounds = _rounds_for(ready, fleet)
+
+    def _new_tally(self) -> Tally:
+        return Tally(examples_seen=0, tokens_seen=0 if self._tokens_per_example else None)
+
+    def tell(self, event: Event) -> None:
+        """Pass an event to all listeners."""
+        for listener in self.listeners:
+            listener.on_event(event, self)
+
+    def _seed_generators(self, round: int, purpose: str) -> contextlib.AbstractContextManager[None]:
+        """Return a context in which the user's own parts draw the same numbers whenever this round is run."""
+        if not self._own_code:
+            return contextlib.nullcontext()
+        return global_generators.seeded(self.simulation.seed, round, "server", purpose)
+
+    # ---- the run ---------------------------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        """Continue from the last checkpoint, or evaluate the initial model."""
+        warn_of_unread(self.simulation)
+        pool = getattr(self.fleet, "pool", None)
+        if pool is None or any(pool.near):
+            self.ready.require_step()
+        self._guarantee.warn_of_measurements()
+        if self.record.last:
+            self.restore()
+            if self.ready.network.facts.keeps_form:
+                self._auditor.check(self.server, self.fleet.find_fault, anyway=True)
+        else:
+            self._read_metrics()
+            self._auditor.check(self.server, self.fleet.find_fault)
+            self._evaluate(None)
+
+    def run(self, rounds: int | None = None) -> Outcome:
+        """Run to the end, until the log requests a stop, or for at most this many rounds."""
+        until = self.simulation.rounds
+        if rounds is not None:
+            until = min(until, self.server.round + rounds)
+        while True:
+            while self.server.round < until and not self.log.stopping and not self.ending.reason:
+                diverged = self._try_round()
+                if diverged:
+                    return diverged
+            try:
+                with self.log.warnings_added():
+                    if self.ending.reason:
+                        self._auditor.check(self.server, self.fleet.find_fault, anyway=True)
+                    if self.ending.reason and self.rows[-1]["round"] < self.server.round:
+                        self._evaluate(None)
+                    self.server.fetch_model()
+                    self._checkpoint()
+            except HostLost as error:
+                self._go_back(error)
+                continue
+            over = self.server.round >= self.simulation.rounds or self.ending.reason
+            return self._end("finished" if over else "stopped", self.server.round)
+
+    def _end(self, status: str, round: int) -> Outcome:
+        reason = self.ending.reason if status == "finished" else ""
+        self.tell(Ended(status, round, reason))
+        ready = self.ready
+        tally = self.tally
+        return Outcome(
+            status,
+            self.server,
+            self.rows,
+            ready.form,
+            ready.block,
+            tally.seconds,
+            tally.totals(round),
+            ready.setup.module,
+            self.tables,
+            reason,
+            ready.setup.dataset.notes,
+            self.cohorts,
+            dict(zip(ready.network.names, map(list, ready.network.shapes), strict=True)),
+        )
+
+    # ---- one round -------------------------------------------------------------------------------------------
+
+    def _try_round(self) -> Outcome | None:
+        """Run a round, and recover if it loses a host or finds no clients; return the outcome if the run diverged.
+
+        If the round may exceed a budget, the clients' rows are copied first, so that it can be undone.
+        """
+        self._has_trained = False
+        with contextlib.ExitStack() as stack:
+            try:
+                backup = None
+                if self.ending.near and self.undoes_rows:
+                    backup = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raysim-")))
+                    with self.log.warnings_added():
+                        self.server.fetch_model()  # undoing the round may replace hosts
+                        self.fleet.save_rows(backup)
+                return self._run_round(backup)
+            except NoMoreRounds as error:
+                self.tell(Warned.of(str(error), TrainingWarning))
+                self.ending.reason = str(error)
+            except HostLost as error:
+                if self._has_trained:
+                    self._go_back(error)
+                else:
+                    self._repeat(error)
+        return None
+
+    def _run_round(self, backup: Path | None) -> Outcome | None:
+        """One round, from the choice of its clients to its checkpoint."""
+        with self.log.warnings_added():
+            # 1. Choose the cohort.
+            begin = time.perf_counter()
+            large_vectors.release()
+            server = before_evaluation(self.server)
+            with self._seed_generators(server.round, "cohort"):
+                clients = self.clients(server)
+            if not self.is_evaluated(server.round + 1):
+                self.rounds.defer_model(clients)
+            # 2. Measure what needs the global model from before the round.
+            loss_C = losses(self.ready, self.fleet, clients.ids, server) if clients.recording else None
+            probed = self.probe(clients, after=False)
+            # 3. Run the rule: clients train, and the server aggregates.
+            with self._seed_generators(server.round, "round"):
+                after = self.step(server, clients)
+            seconds = time.perf_counter() - begin
+            check_training(self.ready, clients, server, after)
+            recorded = []
+            if loss_C is not None:
+                recorded.append(cohort_table(self.ready, self.fleet, clients, server, after, loss_C))
+        self._has_trained = True
+        self._repeats = 0
+        self.keeps_rows = self.keeps_rows or self.fleet.keeps_rows
+        # 4. Count the round, unless it has diverged or exceeds a budget.
+        verdict = self.accept(after, clients, seconds)
+        if verdict == "over budget":
+            with self.log.warnings_added():
+                self._undo_rows(backup)
+            return None
+        self.cohorts += recorded
+        if verdict == "diverged":
+            self.server.fetch_model()
+            return self.diverge(clients)
+        # 5. Probe, audit and evaluate the new model, and write a checkpoint, if these are due.
+        with self.log.warnings_added():
+            clients.notes |= probed | self.probe(clients, after=True)
+            self.finish_round(clients)
+        return None
+
+    def clients(self, server: Server | None = None, plan: RoundPlan | None = None) -> Clients | Arrivals:
+        """Return the next round's cohort, through which the rule trains it and exchanges messages.
+
+        Args:
+            server: the server before the round; None for the coordinator's own.
+            plan: the cohort and its blocks, if they are known; such a round takes no simulated time.
+        """
+        server = before_evaluation(server or self.server)
+        return self.rounds.next(server) if plan is None else self.rounds.clients(plan, server)
+
+    def step(self, server: Server | None = None, clients: Clients | Arrivals | None = None) -> Server:
+        """Return the server after one more round, without counting, evaluating or writing anything."""
+        server = before_evaluation(server or self.server)
+        clients = clients or self.clients(server)
+        if isinstance(clients, Clients) and not clients.number:  # a skipped round
+            after = self.rounds.skip_round(clients, server, self._run_rule)
+        else:
+            after = self._run_rule(clients, server)
+        after = self.rounds.update_server_state(clients, server, after)
+        after = self._guarantee.update_server_state(clients, server, after)
+        return Server(after.x_or_deferred, server.round + 1, after.state, after.statistics)
+
+    def _run_rule(self, clients: Clients | Arrivals, server: Server) -> Server:
+        begun = Server(server.x_or_deferred, server.round, server.state, self.ready.statistics)
+        given = begun
+        if self.ready.channel.own_rule:
+            is_read_again = self.simulation.placement.actors or self.ending.budgets or clients.recording
+            given = copy_server(begun, with_state=bool(is_read_again))
+            if isinstance(clients, Clients):
+                clients.given = given.x_or_deferred, dict(given.state.rule)
+        with self._stepper.in_use():
+            seen = as_rule_sees(clients, self.ready.channel.by_id)
+            with self._guarantee.watch_clients(seen) as watched:
+                after = self._rule.round(cast("Any", watched), given)
+            _require_server(self._rule, begun, after)
+            if self.ready.kinds and isinstance(clients, Clients) and clients.sent_models:
+                after = with_unheld_weights(self.ready.kinds, clients.ids, begun, after)
+            return clients.settled(after)
+
+    def probe(self, clients: Clients | Arrivals, after: bool) -> dict[str, float]:
+        """Return the probes' measurements before or after an evaluated round."""
+        if not self.is_evaluated(clients.round + 1) or not clients.number:
+            return {}
+        probes = [p for p in self.simulation.probes if p.after == after]
+        if not probes:
+            return {}
+        server = dataclasses.replace(before_evaluation(self.server), statistics=self.ready.statistics)
+        if isinstance(clients, Arrivals):  # the few that arrived are the fast ones, and cannot be asked again
+            clients = self.rounds.clients(self.ready.plan(clients.round), server, recording=False)
+        with self._seed_generators(clients.round, f"probes {after}"):
+            return measure(probes, clients, self.simulation.rule, server)
+
+    def accept(self, after: Server, clients: Clients | Arrivals, seconds: float) -> Verdict:
+        """Decide whether a round counts, and if so continue from the server after it."""
+        heartbeat.beat()
+        tally = dataclasses.replace(self.tally)
+        measured = clients.measured()
+        tally.add(clients, seconds)
+        examples = examples_seen(clients, self.simulation.local, self.ready.shards.sizes_N)
+        tally.see(examples, self._tokens_per_example)
+        if not self.ending.allows(measured | self._totals(after, tally)):
+            return "over budget"
+        self.tally = tally
+        if not after.finite or not all(math.isfinite(value) for value in measured.values()):
+            return "diverged"
+        if self.record.needs_checkpoint(after):  # now, rather than after the last round
+            for entries in (after.state.rule, *after.state.uplink.values()):
+                require_storable(entries)
+        self.server = after
+        self.measured = measured
+        if stops_of(self.simulation):
+            self.ending.see(measured | self._totals(), evaluated=False)
+            self.ending.foresee(self.tally.seconds + seconds, after.round)
+        return "counted"
+
+    def finish_round(self, clients: Clients | Arrivals) -> None:
+        """Audit and evaluate the model, and write a checkpoint, if they are due."""
+        sim = self.simulation
+        round = self.server.round
+        self._auditor.check(self.server, self.fleet.find_fault)
+        if self.is_evaluated(round):
+            self._evaluate(clients)
+        measured = clients.measured() | self._server_totals() | self._guarantee.withdrawn(self.server)
+        self.tell(RoundDone(round, self.tally.client_updates, self.tally.seconds, measured))
+        if round >= sim.rounds or self.ending.reason:  # run() writes the last one
+            return
+        if sim.checkpoint_every and round % sim.checkpoint_every == 0:
+            self._checkpoint()
+        elif self._timer.due and not self.log.stopping:
+            self._checkpoint(timed=True)
+
+    def diverge(self, clients: Clients | Arrivals) -> Outcome:
+        """End the run after a round that produced non-finite numbers, keeping the server from before it."""
+        round = self.server.round + 1
+        self.record_metrics({"loss": math.nan}, clients, round)
+        return self._end("diverged", round)
+
+    # ---- evaluations and checkpoints -------------------------------------------------------------------------
+
+    def is_evaluated(self, round: int) -> bool:
+        """Return whether the model is evaluated after this round. The last round is always evaluated."""
+        last = round == self.simulation.rounds or bool(self.ending.reason)
+        return last or round % self.simulation.evaluate_every == 0
+
+    def _evaluate(self, clients: Clients | Arrivals | None) -> None:
+        self.complete_layers()
+        self.measure_model(clients)
+
+    def measure_model(self, clients: Clients | Arrivals | None) -> None:
+        """Add a row of metrics for the global model, after ``complete_layers``; see ``record_metrics``."""
+        if not self._guarantee.hides_clients:
+            self.server = self.evaluator.with_statistics(self.server)
+        with self._seed_generators(self.server.round, "evaluation"):
+            numbers, table = self.evaluator.measure(self.server, self._ends)
+        if table is not None:
+            self.tables.append(table)
+        self.record_metrics(numbers, clients)
+
+    def complete_layers(self) -> None:
+        """Give the global model values for the layers that clients keep."""
+        if self._guarantee.hides_clients:
+            self.server = self._guarantee.with_initial_layers(self.server)
+        else:
+            self.server = self.evaluator.with_layers(self.server)
+
+    def _ends(self, numbers: Mapping[str, float]) -> bool:
+        """Return whether the run may end with an evaluation that gives these numbers.
+
+        That a budget ends it shows only in the next round, when this row has been written.
+        """
+        totals = self._totals()
+        last = self.server.round == self.simulation.rounds
+        return last or self.ending.may_end_after(totals) or self.ending.ends_with({**totals, **numbers})
+
+    def record_metrics(
+        self, numbers: Mapping[str, float], clients: Clients | Arrivals | None, round: int | None = None
+    ) -> None:
+        """Add a row of metrics: the measurements, the clients' reports, and the totals.
+
+        Args:
+            numbers: metrics of the model.
+            clients: the round's cohort; None to use the clients' latest reports.
+            round: the row's round; None for the server's current round.
+        """
+        row: dict[str, Any] = {"round": self.server.round if round is None else round, **numbers}
+        reported = clients.measured() if clients else self.measured
+        require_apart(self.simulation.evaluation, numbers, reported)
+        row |= self._server_totals() | reported
+        # Programs for earlier releases may report columns of their own under these two names.
+        taken = row.keys() & {"examples_seen", "tokens_seen"}
+        row |= {name: total for name, total in self.tally.row().items() if name not in taken}
+        self.ending.see(row)
+        if clients and clients.number and stops_of(self.simulation):
+            self.ending.require_measured(row)
+        row |= self._guarantee.withdrawn(self.server, clients)
+        self.rows.append(row)
+        self.tell(Evaluated(row["round"], row))
+
+    def _totals(self, server: Server | None = None, tally: Tally | None = None) -> dict[str, float]:
+        """Return the run's totals by metric: so far, or as they would be with this server and tally."""
+        server = server or self.server
+        tally = tally or self.tally
+        return {"round": server.round, **self._server_totals(server), **tally.row()}
+
+    def _server_totals(self, server: Server | None = None) -> dict[str, float]:
+        """Return the totals that the server's state holds: simulated time, and bits above the groups."""
+        ready = self.ready
+        state = (server or self.server).state
+        times = times_of(state, ready.times) if ready.times else {}
+        return times if ready.channel.group_N is None else times | top_bits(state)
+
+    def _checkpoint(self, timed: bool = False) -> None:
+        self.complete_layers()
+        if self.record.needs_checkpoint(self.server):
+            with self._timer.time_checkpoint():
+                self.tell(Saved(self.server.round, timed))
+            self._rollbacks = 0
+
+    # ---- going back ------------------------------------------------------------------------------------------
+
+    def restore(self) -> None:
+        """Return to the last checkpoint, or to the start if there is none."""
+        self.record.load_rows(self)
+        last = self.record.last
+        if last is None:
+            self.tally = self._new_tally()
+            self.server = Server(self.ready.initial())
+            self.measured = {}
+            self.begin()
+            return
+        self.server = last.server(self.ready.P)
+        self.tally = Tally(**last.manifest.get("tally", {}))
+        require_counted(self.simulation, self.tally.row())
+        self.measured = last.manifest.get("measured", {})
+        self.keeps_rows = last.manifest["row_files"] > 0
+        self._read_metrics()
+        self.tell(Resumed(self.server.round))
+
+    def _read_metrics(self) -> None:
+        """Read the metrics up to the server's round, and determine from them whether the run is over."""
+        self.rows, self.tables = self.record.begin(self)
+        # A run that ended once and was resumed has an extra evaluation, which stop rules must not count.
+        rows = [row for row in self.rows if row["round"] % self.simulation.evaluate_every == 0]
+        last = self.ending.last or self.record.known_end(self.simulation)
+        self.ending = Ending(self.simulation, rows, last)
+        self.ending.see(self._totals())
+        if not self.ending.reason:
+            self.record.update_experiment(self)
+
+    def _repeat(self, error: HostLost) -> None:
+        """Repeat a round that lost a host, from the last checkpoint if clients' rows were lost with it."""
+        self._repeats += 1
+        if self._repeats > RETRIES or isinstance(error, NoHosts):
+            if self.server.round and not self.keeps_rows and not self.fleet.keeps_rows:
+                self._checkpoint()  # the server has all of the run's state
+            raise error
+        self.tell(Warned.of(f"{error} Round {self.server.round} is repeated.", InfrastructureWarning))
+        if self.keeps_rows:
+            self.restore()
+
+    def _go_back(self, error: HostLost) -> None:
+        """Return to the last checkpoint after losing a host between rounds."""
+        self._rollbacks += 1
+        if self._rollbacks > RETRIES or isinstance(error, NoHosts):
+            raise error
+        self.tell(Warned.of(f"{error} Returning to the last checkpoint.", InfrastructureWarning))
+        self.restore()
+
+    def _undo_rows(self, backup: Path | None) -> None:
+        """Restore the clients' rows from before the last round.
+
+        Args:
+            backup: a folder with a copy; None if the round cost far more than any before, so that none was made.
+        """
+        if not self.undoes_rows:
+            return
+        if backup:
+            self.fleet.load_rows(sorted(backup.iterdir()))
+            return
+        with tempfile.TemporaryDirectory(prefix="raysim-") as now:
+            keeps = self.fleet.save_rows(Path(now))
+        if keeps:
+            self.restore()  # and repeat the rounds since then, up to this one
+
+
+def _with_layers(layout: Layout, optimizer: Optimizer, x_P: Tensor) -> Optimizer:
+    """Return a server's optimiser that knows the model's layers, also if the rule has made it within a round."""
+    return with_layers(optimizer, layout.shared_parameters) if x_P.shape == (layout.P,) else optimizer
+
+
+def _rounds_for(ready: Prepared, fleet: RunFleet) -> Rounds:
+    if not ready.simulation.rule.waits:
+        return AsynchronousRounds(ready, fleet)
+    if ready.times is None:
+        return Rounds(ready, fleet)
+    if ready.times.devices.ring_changes:
+        return RingRounds(ready, fleet)
+    return TimedRounds(ready, fleet)
+
+
+def _require_server(rule: Rule, server: Server, after: object) -> None:
+    """Raise ConfigError unless a rule's round has returned a server with parameters of the same shape."""
+    name = f"{type(rule).__name__}.round"
+    if not isinstance(after, Server):
+        raise ConfigError(
+            f"{name} must return the server after the round, got {shown(after)}. End it with 'return "
+            "server.at(x_P)', where x_P are the new parameters."
+        )
+    got = after.x_or_deferred
+    before = server.x_or_deferred
+    if not isinstance(got, (Tensor, Deferred)) or got.shape != before.shape or got.dtype != before.dtype:
+        if isinstance(got, (Tensor, Deferred)):
+            kind = f"{str(got.dtype).removeprefix('torch.')} {list(got.shape)}"
+        else:
+            kind = shown(got)
+        raise ConfigError(
+            f"{name} must return a server with parameters float32 [{len(server.x_P)}], got {kind}. Pass one vector of "
+            "the model's length to server.at()."
+        )

@@ -1,0 +1,241 @@
+"""The laws. Each returns None if it holds, a ``Breach`` if it does not, or a text that says why it was not tried."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+import torch
+
+from raysim._clients.hardware import global_generators
+from raysim._clients.neural_network.copying import copy_network
+from raysim._coordinator.invariants.compare_runs import MODEL, clear_difference, exact_difference
+from raysim._coordinator.invariants.dropped_state import StateTrace
+from raysim._coordinator.invariants.run_rounds import play_interrupted
+from raysim._coordinator.invariants.small_experiment import ROUNDS, STATE, FewExamples, Specimen, observe
+from raysim._coordinator.worker_group import LocalFleet
+from raysim._core.interfaces import Topology
+from raysim._core.local_training import Local
+from raysim._core.plugin import ConfigError
+from raysim.optimizers import SGD
+from raysim.selection import Uniform
+
+
+class Breach(NamedTuple):
+    """What was seen, as a clause, and the cure, in sentences."""
+
+    evidence: str
+    cure: str
+
+
+Law = Callable[[Specimen], Breach | str | None]
+BY_KEYS = (
+    "It draws from a global random generator, so its numbers depend on the blocks. Draw from keys, as in "
+    "parts.streams.normal(cohort.key('noise'), P)."
+)
+BY_CLIENT = (
+    "A client's result depends on the other rows of its block. Reduce along the last axis, as in "
+    ".norm(dim=-1, keepdim=True), and use torch.where or where= instead of an if. Or set execution.block=1."
+)
+
+
+def _breach(setting: str, difference: str, cure: str) -> Breach | None:
+    return Breach(f"{setting}, {difference}", cure) if difference else None
+
+
+def _is_state(name: str) -> bool:
+    return name.startswith(STATE.partition("{")[0])
+
+
+def repeats(specimen: Specimen) -> Breach | None:
+    """A second run gives the same bits."""
+    cure = (
+        "Draw random numbers from keys, and not from a generator without a seed or from the clock. Do not write to "
+        "examples."
+    )
+    return _breach("in a second run", exact_difference(specimen.expected, specimen.run(specimen.ready)), cure)
+
+
+def resumes(specimen: Specimen) -> Breach | None:
+    """A run that goes on from checkpoints, with parts that have forgotten everything else, gives the same bits."""
+    ready = specimen.ready
+    specimen.variables.restore()
+    fleets = [LocalFleet(ready.setup) for _ in range(3)]
+    cure = (
+        "Keep what changes in server.state, cohort.state, the optimiser's state, sender.memory or pool.state, as "
+        "tensors or plain values. Checkpoints hold no attributes, global variables or random generators."
+    )
+    with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
+        try:
+            played = play_interrupted(ready, fleets, Path(folder), 1, specimen.variables.restore)
+        except Exception as error:
+            return Breach(f"after a checkpoint, {describe_error(error)}", cure)
+    found = observe(ready, fleets[-1], played, ready.initial())
+    return _breach("after a checkpoint", exact_difference(specimen.expected, found), cure)
+
+
+def ignores_blocks(specimen: Specimen) -> Breach | str | None:
+    """Clients give the same results one by one as in a block."""
+    ready = specimen.ready
+    if specimen.simulation.execution.block == 1:
+        return "execution.block is 1"
+    together = ready if ready.block > 1 else replace(ready, block=3)
+    try:
+        difference = clear_difference(specimen.runner(together), specimen.runner(replace(ready, block=1)))
+    except Exception as error:
+        difference = describe_error(error)
+    if not difference:
+        return None
+    with global_generators.other_seeds():
+        draws = not ready.simulation.local.is_own and exact_difference(specimen.expected, specimen.run(ready))
+    return Breach(f"with one client in a block, {difference}", BY_KEYS if draws else BY_CLIENT)
+
+
+def ignores_ids(specimen: Specimen) -> Breach | str | None:
+    """Renumbered clients give the same model, if all take part and nothing is random."""
+    sim = specimen.simulation
+    ready = specimen.ready
+    is_placed = any(clients.gossips for clients in specimen.cohorts) or getattr(sim.rule, "groups", 1) != 1
+    if is_placed or ready.kinds or ready.times or any(hasattr(part, "hostile") for part in sim.uplink):
+        return "a client's number decides its neighbours, group, device or role"
+    if not isinstance(sim.partition, FewExamples):
+        return "the experiment needs its own partition"
+    try:
+        local = sim.local if sim.local.batch_size is None else replace(sim.local, shuffle=False)
+        sim = sim.replaced(cohort=None, local=local, selection=Uniform())
+        plain = specimen.prepare(sim)
+        other = specimen.prepare(sim.replaced({"partition.shift": 2}))
+    except ConfigError:
+        return "the experiment needs random batches or cohorts"
+    counts = lambda name: name == MODEL or _is_state(name)
+    difference = clear_difference(specimen.runner(plain, counts), specimen.runner(other, counts))
+    # A method may give ids a meaning, or depend on an order. Only a mix-up of the two changes with both.
+    by_id = replace(plain, channel=replace(plain.channel, by_id=True))
+    if difference and not clear_difference(specimen.runner(plain, counts), specimen.runner(by_id, counts)):
+        return "the method gives the clients' ids a meaning"
+    seed = sim.seed + 1
+    reseeded = replace(
+        plain, setup=replace(plain.setup, seed=seed), channel=replace(plain.channel, seed=seed)
+    )
+    if difference and exact_difference(specimen.run(plain), specimen.run(reseeded)):
+        return "random numbers go by the clients' ids"
+    cure = (
+        "The rows of clients.rows and clients.weights follow clients.ids, which is not sorted. Index tables of all "
+        "clients by clients.ids or cohort.ids_C. If the method gives ids a meaning, pass skip=['renumbering']."
+    )
+    return _breach("with the clients renumbered", difference, cure)
+
+
+def ignores_statistics(specimen: Specimen) -> Breach | str | None:
+    """The trained weights do not depend on running statistics, unless a network runs in evaluation mode."""
+    ready = specimen.ready
+    sim = ready.simulation
+    if not ready.network.running.names or ready.kinds:
+        return "the clients share no network with batch normalisation"
+    evaluates = any(each.evaluates for clients in specimen.cohorts for each in (clients, *clients.works))
+    if evaluates or sim.local.train or sim.local.objective or ready.channel.protects:
+        return "the method may read running statistics on purpose"
+    module = copy_network(ready.setup.module)
+    for name in ready.network.running.names:
+        layer = vars(module.get_submodule(name))
+        layer["momentum"] = layer["momentum"] and layer["momentum"] / 10
+    other = replace(ready, setup=replace(ready.setup, module=module))
+    cure = (
+        "A model's last columns are running statistics. Take norms, angles and distances of cohort.trained(rows); at "
+        "the server, leave out the last server.statistics columns."
+    )
+    difference = clear_difference(*(specimen.runner(each, MODEL.__eq__) for each in (ready, other)))
+    return _breach("with another momentum of batch normalisation", difference, cure)
+
+
+def averages_losses(specimen: Specimen) -> Breach | str | None:
+    """A rule's loss on a batch does not double if each example is in it twice."""
+    sim = specimen.simulation
+    name = "the metric train_loss"
+    if (
+        not any(work.evaluates for clients in specimen.cohorts for work in clients.works)
+        or name not in specimen.expected
+    ):
+        return "the rule has no loss of its own"
+    try:
+        sim = sim.replaced(local=Local(SGD(1e-9), steps=1), rounds=1)
+        once, twice = (
+            specimen.run(specimen.prepare(sim.replaced({"partition.copies": n})))[name] for n in (1, 2)
+        )
+    except Exception:  # the rule's own code may need more
+        return "the rule needs its own steps and batches"
+    cure = "Return the loss of each example, or their mean. raysim takes a single number for a mean."
+    return (
+        Breach("with each example twice, the training loss grows as a sum does", cure)
+        if twice / once > 1.5
+        else None
+    )
+
+
+def ignores_probes(specimen: Specimen) -> Breach | str | None:
+    """Probes change no result and no count."""
+    ready = specimen.ready
+    if not ready.simulation.probes:
+        return "there are no probes"
+    found = specimen.run(replace(ready, simulation=ready.simulation.replaced(probes=())))
+    cure = "Pass measure=True in each of the probe's exchanges, and leave the server as it is."
+    return _breach("without probes", exact_difference(specimen.expected, found), cure)
+
+
+def writes_results(specimen: Specimen) -> Breach | None:
+    """Weights and state change where the code means to change them."""
+    trace = StateTrace(specimen.variables.functions)
+    if specimen.variables.functions:
+        with trace.following():
+            specimen.run(specimen.ready, watch=lambda _, before, after: trace.note_server(after))
+    first, last = specimen.first_rows, specimen.last_rows
+    moved = [name for name, rows in first.items() if not torch.equal(rows, last[name])]
+    if dropped := trace.find_dropped(moved):
+        return Breach(*dropped)
+    moved += [name for name, value in specimen.expected.items() if _is_state(name) and value.any()]
+    has_moved = specimen.expected[MODEL].any() or any("'optimizer" not in name for name in moved)
+    if (
+        has_moved
+        or not specimen.variables.functions
+        or not any(clients.stepped for clients in specimen.cohorts)
+    ):
+        return None
+    return Breach(
+        f"no weight changes in {ROUNDS} rounds",
+        "In an optimiser, write x_CP -= step, and not x_CP = x_CP - step. In a rule, return server.at(new_P).",
+    )
+
+
+def mixes_evenly(specimen: Specimen) -> Breach | str | None:
+    """The rows of a topology's matrices sum to 1; or the columns, if it is ``one_way``."""
+    graphs = [part for part in vars(specimen.ready.simulation.rule).values() if isinstance(part, Topology)]
+    for graph in graphs:
+        for round in range(ROUNDS):
+            matrix = graph.mixing(specimen.ready.shards.number, round)
+            axis, line = (0, "column") if graph.one_way else (1, "row")
+            if not np.allclose(matrix.sum(axis), 1):
+                cure = "Use weights whose rows and columns sum to 1, such as Metropolis weights."
+                return Breach(f"a {line} of the mixing matrix of round {round} does not sum to 1", cure)
+    return None if graphs else "the rule has no topology"
+
+
+def describe_error(error: Exception) -> str:
+    """Return a clause about a run that has failed."""
+    return f"the run fails ({type(error).__name__}: {str(error).partition(chr(10))[0].rstrip('.')})"
+
+
+CHEAP: dict[str, Law] = {
+    "repeating": repeats,
+    "resuming": resumes,
+    "blocks": ignores_blocks,
+    "writing": writes_results,
+    "statistics": ignores_statistics,
+    "measuring": ignores_probes,
+    "mixing": mixes_evenly,
+}
+"""The laws that need no second preparation, and that jobs try."""
+LAWS = CHEAP | {"averaging": averages_losses, "renumbering": ignores_ids}

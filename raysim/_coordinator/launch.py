@@ -1,0 +1,324 @@
+"""The user's process: starts and resumes runs, passes their events to listeners, and makes their results.
+
+The run itself is ``conduct``, called here or, through ``run_on_ray.py``, in a coordinator actor.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import warnings
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.rows.personal_layers import whole_model
+from raysim._coordinator.listeners.events import EventLog, Hook, Listeners, Watch, Watcher, interruptible
+from raysim._coordinator.listeners.logger_listener import Loggers, RunLogging
+from raysim._coordinator.outcome import Outcome
+from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_folder import resuming, writer
+from raysim._core.common.name_hints import hinted
+from raysim._core.files.file_paths import absolute, paths
+from raysim._core.files.folder_names import command, expanded
+from raysim._core.interfaces import DataError
+from raysim._core.placement import IN_JOB, IN_WORKER, Placement
+from raysim._core.plugin import ConfigError
+from raysim._core.user_code import component_copies
+from raysim._core.warning_categories import InfrastructureWarning
+from raysim._experiment.config.writing import own_objects
+from raysim._experiment.experiment_file import read_file
+from raysim._experiment.result import Result
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import experiment_comparison, file_io, folder_lock, provenance, reading
+from raysim._experiment.storage.moved_files import is_there
+from raysim._report.progress import RunProgress
+
+
+@hinted
+def run(
+    experiment: Simulation | str | Path,
+    folder: str | Path | None = "auto",
+    *,
+    overrides: Sequence[str] = (),
+    progress: bool | None = None,
+    on_event: Watch | None = None,
+) -> Result:
+    """Run an experiment: a Simulation, a file, or YAML.
+
+    Args:
+        experiment: the experiment. A string with several lines is read as YAML, any other string as a file path.
+        folder: as for ``Simulation.run``.
+        overrides: changes of a file or YAML, as ``dotted.path=value``.
+        progress: as for ``Simulation.run``.
+        on_event: called with each event of the run.
+
+    Returns:
+        The result: metrics, final model, figures.
+    """
+    if isinstance(experiment, Simulation):
+        if overrides:
+            raise ConfigError("Overrides are for files. Change a Simulation with replaced(rounds=20).")
+        simulation = experiment
+    elif isinstance(experiment, str) and "\n" in experiment:
+        simulation = Simulation.from_yaml(experiment, list(overrides))
+    else:
+        simulation = read_file(expanded(experiment, "The experiment"), overrides)
+    return simulation.run(folder, progress=progress, on_event=on_event)
+
+
+@torch_defaults()
+def drive(
+    simulation: Simulation,
+    folder: str | Path | None,
+    *,
+    progress: bool | None = False,
+    on_ray: bool | None = None,
+    watch: Watch | None = None,
+    on_event: Watch | None = None,
+    group: Loggers | None = None,
+) -> Result:
+    """Run an experiment from the start (see ``Simulation.run``).
+
+    Args:
+        simulation: the experiment.
+        folder: a path or a URL; "auto" for a new folder, None to write nothing.
+        progress: as for ``Simulation.run``.
+        on_ray: use a coordinator actor even without client actors. None does so in a Ray job, and if the placement has
+            an address.
+        watch: called with each event of the run, and responsible for showing warnings.
+        on_event: see ``Simulation.run``.
+        group: loggers of the study that the run belongs to; None to start the run's own.
+    """
+    component_copies.undo_last_run(own_objects(simulation))  # before its record is written
+    simulation = with_absolute_paths(simulation)
+    with _new_folder(simulation, folder) as place:
+        listeners = _listeners(simulation, place, progress, watch, on_event, group)
+        return _run(simulation, place, False, on_ray, listeners, draws=group is None)
+
+
+@contextlib.contextmanager
+def _new_folder(simulation: Simulation, folder: str | Path | None) -> Iterator[Path | str | None]:
+    """Write the experiment into the folder of a new run, and take it out again if the run fails to start."""
+    if folder is None:
+        yield None
+        return
+    text = provenance.experiment_text(simulation)
+    place = writer.fresh(simulation.name) if folder == "auto" else file_io.as_place(folder)
+    created = folder == "auto" or (isinstance(place, Path) and not os.path.lexists(place))
+    wrote = writer.begin(place, text)
+    try:
+        yield place
+    except BaseException:
+        if isinstance(place, Path):
+            if not folder_lock.has_had_owner(place):  # otherwise the run's process has cleaned up
+                folder_lock.withdraw(place, experiment=wrote)
+            if created:
+                with contextlib.suppress(OSError):  # the folder is not empty
+                    place.rmdir()
+        raise
+
+
+def with_absolute_paths(simulation: Simulation) -> Simulation:
+    """Return the experiment with absolute paths, or unchanged in a cluster job, which has its own folder of files."""
+    return simulation if IN_JOB in os.environ else absolute(simulation)
+
+
+@hinted
+@torch_defaults()
+def resume(
+    folder: str | Path,
+    simulation: Simulation | None = None,
+    *,
+    overrides: Sequence[str] = (),
+    progress: bool | None = None,
+    on_ray: bool | None = None,
+    watch: Watch | None = None,
+    on_event: Watch | None = None,
+    group: Loggers | None = None,
+) -> Result:
+    """Continue a run from its last checkpoint. The result is bit-identical to that without the interruption.
+
+    Args:
+        folder: the run's folder, a path or a URL.
+        simulation: the experiment, if components of it exist in Python only, or to change its rounds, stop rules or
+            loggers.
+        overrides: such changes of the experiment in the folder, as ``["rounds=200", "stop=[]"]``.
+        progress: as for ``Simulation.run``.
+        on_ray: run the coordinator in a Ray actor even without client actors. None does so in a Ray job, and if the
+            placement has an address.
+        watch: for raysim's own use; it receives events and warnings in place of the user.
+        on_event: see ``Simulation.run``.
+        group: for raysim's own use; the loggers of the study that the run belongs to.
+
+    Raises:
+        ConfigError: the folder holds no run, or one that has ended or began with another experiment, other data or
+            another network; or the storage denies access.
+        CheckpointError: the run is too damaged to continue.
+    """
+    place = file_io.as_place(folder)
+    status = reading.read_status_or_start(place)
+    if file_io.content(place, "run.json") is None:
+        folder_lock.require_begun(place)
+    if overrides:
+        if simulation is not None:
+            raise ConfigError(
+                "Give either overrides or a Simulation, not both. Change the Simulation directly."
+            )
+        recorded = experiment_comparison.experiment(place, None)
+        simulation = recorded.from_yaml(provenance.experiment_text(recorded), list(overrides))
+    _require_unfinished(place, status, simulation)
+    wanted = experiment_comparison.experiment(
+        place, None if simulation is None else with_absolute_paths(simulation)
+    )
+    if file_io.is_url(place):
+        file_io.Storage(str(place)).check()
+    try:
+        listeners = _listeners(wanted, place, progress, watch, on_event, group)
+        return _run(wanted, place, True, on_ray, listeners, draws=group is None)
+    except DataError as error:
+        if (simulation is not None and not overrides) or all(map(is_there, paths(wanted.data))):
+            raise
+        raise DataError(
+            f"{error} If the data have moved, or the run began on another machine, write their new path into "
+            f"{place}/experiment.yaml, or give it as an override."
+        ) from None
+
+
+def run_or_resume(simulation: Simulation, folder: str | Path, *, progress: bool = False) -> Result | None:
+    """Start an experiment in a folder, or resume it if it has begun there; return None if it has ended there.
+
+    Raises:
+        ConfigError: the folder holds another experiment.
+    """
+    place = file_io.as_place(folder)
+    if file_io.content(place, "run.json") is None:
+        return drive(simulation, place, progress=progress)
+    status = reading.read_status(place)
+    complete = status["status"] == "finished" and simulation.rounds <= status["round"]
+    if complete or status["status"] == "diverged":
+        simulation = experiment_comparison.experiment(place, with_absolute_paths(simulation))
+        resuming.require_same_files(place, simulation)
+        return None
+    return resume(place, simulation, progress=progress)
+
+
+def _require_unfinished(place: Path | str, status: dict[str, Any], simulation: Simulation | None) -> None:
+    """Refuse to continue a run that has ended.
+
+    Args:
+        place: its folder.
+        status: content of its run.json.
+        simulation: the experiment that the user gave, which may have more rounds or other stop rules.
+
+    Raises:
+        ConfigError: the run has ended; the message gives the reason and advice.
+    """
+    if status["status"] == "diverged":
+        raise ConfigError(
+            f"The run in {place} diverged after round {status['round']}, and would again. Start a new one with a "
+            "smaller learning rate."
+        )
+    if status["status"] != "finished" or (simulation is not None and simulation.rounds > status["round"]):
+        return
+    if status.get("reason") and simulation is None:
+        more = f" For more rounds: {command('resume', place, 'stop=[]')}"
+        raise ConfigError(
+            f"The run in {place} is over: {status['reason'].rstrip('.')}. There is nothing to resume."
+            + (more if status.get("stop") else "")
+        )
+    raise ConfigError(
+        f"The run in {place} has finished all its {status['round']} rounds: there is nothing to resume."
+    )
+
+
+def _listeners(
+    simulation: Simulation,
+    place: Path | str | None,
+    progress: bool | None,
+    watch: Watch | None,
+    on_event: Watch | None,
+    group: Loggers | None,
+) -> Listeners:
+    """Return the receivers of a run's events in this process; arguments as for ``drive``."""
+    with Listeners() as listeners:  # if one cannot start, those before it are ended
+        if simulation.loggers:
+            at_once = bool(progress or watch)
+            listeners.add(RunLogging(simulation, place, listeners.on_event, group, at_once))
+        if on_event:
+            listeners.add(Hook(on_event))
+        if watch:
+            listeners.add(Watcher(watch))
+        if progress or not watch:
+            listeners.add(RunProgress(simulation.rounds, progress))
+    return listeners
+
+
+def _run(
+    simulation: Simulation,
+    place: Path | str | None,
+    again: bool,
+    on_ray: bool | None,
+    listeners: Listeners,
+    draws: bool,
+) -> Result:
+    """Run or resume an experiment, with figures if it ``draws``. Ctrl-C ends it after the round in progress."""
+    log = EventLog(listeners.on_event)
+    with listeners:
+        if needs_actor(simulation.placement, on_ray):
+            from raysim._actors.run_on_ray import run as run_in_actor  # imports Ray
+
+            outcome = run_in_actor(simulation, place, again, listeners.on_event)
+        else:
+            with interruptible(log.stop):
+                outcome = conduct(simulation, place, again, log)
+        result = make_result(simulation, place, outcome)
+        if draws and place is not None and len(outcome.rows) > 1:
+            _save_figures(result)
+        result._was_interrupted = log.stopping
+        listeners.on_result(result)
+    return result
+
+
+def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
+    """Return whether a run's coordinator is a Ray actor, and not this process; ``on_ray`` as for ``drive``."""
+    if IN_WORKER in os.environ:
+        return False
+    if placement.actors or on_ray is not None:
+        return bool(placement.actors or on_ray)
+    if placement.address is None and IN_JOB not in os.environ:
+        return False
+    from raysim._actors.cluster.unreserved_placement import inherited_group  # imports Ray
+
+    # In a user's trial of Ray Tune, this process is the one on the cluster that has CPUs for the run.
+    return not inherited_group()
+
+
+def make_result(simulation: Simulation, place: Path | str | None, outcome: Outcome) -> Result:
+    """Return the result of a run."""
+    return Result(
+        simulation,
+        outcome.status,
+        outcome.rows,
+        whole_model(outcome.server),
+        place,
+        outcome.seconds,
+        module=outcome.module,
+        totals=outcome.totals,
+        shapes=outcome.shapes,
+        clients=outcome.clients,
+        reason=outcome.reason,
+        data_notes=outcome.data_notes,
+        cohorts=outcome.cohorts,
+        kinds=outcome.server.state.kinds,
+    )
+
+
+def _save_figures(result: Result) -> None:
+    try:
+        result.save_figures()
+    except OSError as error:
+        warnings.warn(
+            f"The figures cannot be written to {result.folder}: {error}.", InfrastructureWarning, stacklevel=4
+        )

@@ -1,0 +1,48 @@
+"""Reads a run's choices from a checkpoint of any format, also those that its files do not name."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from raysim._clients.neural_network.checks.trial_step import KnownFacts
+from raysim._clients.neural_network.functional_call import NetworkFacts
+from raysim._coordinator.preparation.resume_choices import ResumeChoices
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.checkpoint import Checkpoint
+from raysim.rules import AsyncDiLoCo
+
+
+def read_choices(manifest: Mapping[str, Any]) -> ResumeChoices:
+    """Return what a checkpoint's manifest records of device, form, block and networks."""
+    form = manifest.get("form")
+    # Early formats have no device; only CPUs run the form "fused".
+    device = manifest.get("device") or {"fused": "cpu"}.get(form or "")
+    began_on_gpu = device == "cuda"
+    if "origin" in manifest:  # a trial's checkpoint has none
+        began_on_gpu = manifest["origin"].get("machine", {}).get("gpu", "none") != "none"
+    network = manifest.get("network")
+    if network is None:
+        return ResumeChoices(began_on_gpu, device, form, manifest.get("block"))
+    kinds = tuple((_read_facts(kind), kind["form"]) for kind in network.get("kinds", ()))
+    return ResumeChoices(began_on_gpu, device, form, manifest.get("block"), _read_facts(network), kinds)
+
+
+def _read_facts(tree: Mapping[str, Any]) -> KnownFacts:
+    return KnownFacts(NetworkFacts.from_json(tree), "unused" not in tree, "labels" not in tree)
+
+
+def with_rounds_as_begun(simulation: Simulation, last: Checkpoint | None) -> Simulation:
+    """Return the experiment that continues a checkpoint.
+
+    The server's state decides, since the checkpoints of a resumed run have today's format. Only a server that steps
+    for each arrival counts those in its buffer.
+    """
+    rule = simulation.rule
+    if last is None or not isinstance(rule, AsyncDiLoCo) or rule.buffer == 1 or rule.round_is:
+        return simulation
+    state = last.server().state
+    if "velocity" in state and "buffered" not in state:
+        return simulation.replaced(rule=replace(rule, round_is="buffer"))
+    return simulation

@@ -1,0 +1,103 @@
+"""What the releases up to format 5 got wrong in rules that met other losses, networks or measurements."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import torch
+
+from raysim._clients.neural_network.classifier_outputs import Scores
+from raysim._clients.neural_network.client_view import Net, find_head
+from raysim._clients.neural_network.tensors import as_tensor
+from raysim._core import streams
+from raysim._core.traits import trait
+from raysim.rules import (
+    CFL,
+    IFCA,
+    MOON,
+    AgnosticFL,
+    FedDF,
+    FedGen,
+    FedLC,
+    FedProto,
+    FedRoD,
+    FjORD,
+    HeteroFL,
+    QFedAvg,
+)
+from raysim.rules.label_shifts import smooths_labels
+from raysim.selection import PowerOfChoice
+
+if TYPE_CHECKING:
+    from raysim._coordinator.prepare import Prepared
+
+_EXAMPLES = 8  # enough for dropout to show
+
+
+def wrong_rules_in_format_5(ready: Prepared) -> Iterator[str]:
+    """Yield a clause for each fault that a run had, or may have had in its user's code."""
+    rule = ready.simulation.rule
+    name = type(rule).__name__
+    if _read_estimated_statistics(ready):
+        yield "training went on with the running statistics that an evaluation had estimated"
+    if any(trait(rule, "weight_factors")(kind) is not None for kind in ready.kinds or ()):
+        yield "narrow clients were measured without the scaler that they trained with"
+    if isinstance(rule, CFL) and rule.eps1 is None:
+        yield "CFL tested the cosines of single rounds, and so split true groups"
+    if isinstance(rule, (MOON, FedProto)) and _drops_features(ready):
+        yield f"{name} compared features after dropout"
+    if _took_outputs_for_logits(ready):
+        yield f"{name} took the network's probabilities, or their logarithms, for logits"
+    if _shifts(ready) and _smooths(ready):
+        yield f"label smoothing under {name} raised the scores of labels that a client lacks or rarely has"
+
+
+def _read_estimated_statistics(ready: Prepared) -> bool:
+    simulation = ready.simulation
+    if simulation.evaluation.statistics != "reestimated" or not ready.statistics:
+        return False
+    rule = simulation.rule
+    parts = rule, simulation.selection
+    is_users = any(not type(part).__module__.startswith("raysim.") for part in parts)
+    reads = any(isinstance(part, (MOON, FedDF, AgnosticFL, QFedAvg, IFCA, PowerOfChoice)) for part in parts)
+    return is_users or reads or rule.personal or rule.own_models
+
+
+def _shifts(ready: Prepared) -> bool:
+    rule = ready.simulation.rule
+    return (isinstance(rule, FedLC) and rule.tau > 0) or (isinstance(rule, FedRoD) and rule.gamma > 0)
+
+
+def _took_outputs_for_logits(ready: Prepared) -> bool:
+    rule = ready.simulation.rule
+    if _shifts(ready) or isinstance(rule, FedProto) or (isinstance(rule, HeteroFL) and rule.by_label):
+        return find_head(ready.network).scores is not Scores.LOGITS
+    if isinstance(rule, (FedDF, FedGen)) or (isinstance(rule, FjORD) and rule.distil):
+        return find_head(ready.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS)
+    return False
+
+
+def _initial_net(ready: Prepared) -> Net:
+    network = ready.network
+    return Net(network, network.split_row(network.initial()), find_head(network), streams.key("corrections"))
+
+
+@torch.no_grad()
+def _drops_features(ready: Prepared) -> bool:
+    if not ready.network.draws:
+        return False
+    x_B = as_tensor(ready.setup.dataset.x_train[:_EXAMPLES])
+    dropped, undropped = _initial_net(ready), _initial_net(ready)  # they draw the same numbers
+    ready.network.train(True)
+    return not torch.equal(
+        dropped.features(x_B.clone()), undropped.features(x_B.clone(), before_dropout=True)
+    )
+
+
+def _smooths(ready: Prepared) -> bool:
+    data = ready.setup.dataset
+    net = _initial_net(ready)
+    like_B = torch.zeros(1, data.outputs)
+    loss_of = lambda logit_BK, y_B: net.loss(net.scores.outputs(logit_BK, like_B), y_B)
+    return smooths_labels(loss_of, as_tensor(data.y_train[:1]), max(data.outputs, 2), "This rule")

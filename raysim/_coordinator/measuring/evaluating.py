@@ -1,0 +1,530 @@
+"""Evaluates the global model and the clients' own: the metrics of a round, and a table of clients."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import itertools
+import math
+import warnings
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.client_kinds import SERVER
+from raysim._clients.datasets.evaluation_sets import (
+    CLIENTS_TEST,
+    TEST,
+    UNSEEN,
+    VALIDATION,
+    named_sets,
+    targets_by_set,
+)
+from raysim._clients.datasets.file_array import LazyArray
+from raysim._clients.neural_network.functional_call import FEW, NetworkFunction
+from raysim._clients.neural_network.running_statistics import VARIANCE
+from raysim._clients.neural_network.tensors import as_tensor
+from raysim._clients.round_plan import Shards
+from raysim._clients.rows.personal_layers import PersonalLayers, whole_model
+from raysim._clients.user_training.plain_network import function_of
+from raysim._coordinator.measuring.guessed_loss_check import check_guessed_loss
+from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.worker_group import HostLost, RunFleet
+from raysim._core import streams
+from raysim._core.plugin import ConfigError, shown
+from raysim._core.server import PersonalState, Server
+from raysim._core.traits import trait
+from raysim._core.warning_categories import ResultWarning, TrainingWarning
+from raysim._exchange.channel.clients import Clients, personal_parameters
+from raysim._exchange.channel.exchange import Exchange, Partial, ask
+from raysim._exchange.evaluation import personal_models
+from raysim._exchange.evaluation.batch_statistics import layers_in_order, moments, set_statistics
+from raysim._exchange.evaluation.client_kind_models import (
+    OF_CLIENTS,
+    factors_name,
+    model_of_kind,
+    statistics_name,
+    without_statistics,
+)
+from raysim._exchange.evaluation.client_metrics import (
+    ClientNumbers,
+    by_client,
+    count_diverged,
+    of_model,
+    tell_undefined,
+)
+from raysim._exchange.evaluation.client_names import client_names
+from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._exchange.evaluation.label_skew import label_skew
+from raysim._exchange.evaluation.metric import COLUMNS, needs_outputs, outputs_for
+from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.rule import Rule
+from raysim._experiment.stopping import stop_cautions
+from raysim._report.headline_metric import has_personal_models, tests_clients
+from raysim._report.units import direction
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+RETRIES = 3
+MODELS = ("server", "own", "tuned")  # from least to most personal
+CLIENT = "client"  # the most personal model that is measured
+AVERAGED = "statistics"  # the entry of ServerState.replaced
+MIXED_STATISTICS = (
+    "The running statistics of batch normalisation are averaged over different widths, and may suit none of "
+    "them. Set evaluation.statistics to 'reestimated', which measures those of each width."
+)
+
+
+class Evaluator:
+    """Evaluates models as configured by the experiment's ``Evaluation``.
+
+    Args:
+        ready: the experiment.
+        fleet: the hosts of its clients.
+    """
+
+    def __init__(self, ready: Prepared, fleet: RunFleet) -> None:
+        self.ready = ready
+        self.fleet = fleet
+        self.settings = ready.simulation.evaluation
+        self.held = ready.shards.held
+        metrics = self.settings.metrics
+        self.directions = {"loss": "min", "accuracy": "max"} | {m.column: m.better for m in metrics}
+        self.models = _measured_models(ready)
+        if self.settings.statistics == "reestimated" and not ready.network.running.names:
+            raise ConfigError(
+                "Evaluation.statistics is 'reestimated', but this network has no batch normalisation whose running "
+                "statistics move. Leave it out."
+            )
+        for named in ready.setup.dataset.test_sets.values():
+            if named.accuracy_as in self.directions:
+                warnings.warn(
+                    f"The column {named.accuracy_as} holds your metric of that name. Rename it to see the attack's.",
+                    ResultWarning,
+                    stacklevel=2,
+                )
+        self.ids = _sample(ready)
+        self._warned: set[str] = set()
+        guess = check_guessed_loss(ready)
+        self._left_out = guess.left_out
+        self._pending_warnings = [text for text in (guess.warning, *stop_cautions(ready.simulation)) if text]
+        overlap = ready.kinds and sum(each.statistics for each in ready.kinds.checked) > ready.statistics
+        if overlap and self.settings.statistics == "averaged" and not ready.simulation.rule.own_models:
+            self._pending_warnings.append(MIXED_STATISTICS)
+
+    def with_layers(self, server: Server) -> Server:
+        """The server with the mean of the clients' personal layers or with their kinds, which complete its model."""
+        if self.ready.kinds:
+            return _with_kinds(server, self._of_kinds)
+        layers = self.ready.layout
+        if not isinstance(layers, PersonalLayers):
+            return server
+        personal = PersonalState(self._mean(personal_parameters, uniform=True), layers.own_K.cpu())
+        return dataclasses.replace(server, state=dataclasses.replace(server.state, personal=personal))
+
+    @functools.cached_property
+    def _of_kinds(self) -> dict[str, Tensor]:
+        """The entries of ``ServerState.kinds`` that hold for the whole run."""
+        kinds = self.ready.kinds
+        assert kinds is not None
+        factors = map(trait(self.ready.simulation.rule, "weight_factors"), kinds)
+        entries = {factors_name(g): factor_K for g, factor_K in enumerate(factors) if factor_K is not None}
+        return entries | {OF_CLIENTS: torch.from_numpy(kinds.kind_N)}
+
+    def with_statistics(self, server: Server) -> Server:
+        """The server with running statistics of all training examples, if ``Evaluation.statistics`` asks for them.
+
+        They are for results and checkpoints. The next round begins with ``before_evaluation(server)``.
+        """
+        ready = self.ready
+        if self.settings.statistics == "averaged" or not ready.statistics:
+            return server
+        server = before_evaluation(server)
+        replaced = {AVERAGED: server.x_P[-ready.statistics :].clone()}
+        server = dataclasses.replace(server, state=dataclasses.replace(server.state, replaced=replaced))
+        x_P = self._reestimate(ready.network, whole_model(server).clone(), server.round, SERVER)
+        for kind, network in self._normalising_kinds.items():
+            assert ready.kinds is not None
+            x_K = model_of_kind(ready.kinds.cut(x_P, kind), server, kind)
+            x_K = self._reestimate(network, x_K, server.round, kind)
+            server = _with_kinds(server, {statistics_name(kind): x_K[-network.statistics :].clone()})
+        return server.at(ready.layout.shared(x_P))
+
+    @functools.cached_property
+    def _normalising_kinds(self) -> dict[int, NetworkFunction]:
+        """The networks of the kinds whose running statistics may differ from the server's."""
+        kinds = self.ready.kinds
+        if kinds is None:
+            return {}
+        return {
+            g: function_of(kind.module, self.ready.network.loss, facts=kinds.checked[g].facts)
+            for g, kind in enumerate(kinds)
+            if kinds.checked[g].statistics and len(kind.columns_K) < kinds.P
+        }
+
+    def _reestimate(self, network: NetworkFunction, x_P: Tensor, done: int, kind: int) -> Tensor:
+        """Write running statistics of all training examples into the server's or a kind's model, and return it."""
+        few = as_tensor(self.ready.setup.dataset.x_train[:FEW])
+        for layer in layers_in_order(network, x_P, few):
+            if kind != SERVER or f"{layer}.{VARIANCE}".lstrip(".") in self.ready.layout.names:
+                for _ in range(2):  # a second pass begins at the right mean
+                    moment_2F = self._mean(moments, x_P, layer, done=done, kind=kind)
+                    if set_statistics(network, x_P, layer, moment_2F):
+                        break
+        return x_P
+
+    def _mean(
+        self,
+        function: Callable[..., Tensor],
+        *shared: Any,
+        uniform: bool = False,
+        done: int = 0,
+        kind: int = SERVER,
+    ) -> Tensor:
+        """Mean of a client function over all clients, uniform or weighted by examples; not counted as traffic."""
+        plan = self.ready.plan_for(np.arange(self.ready.shards.number), 0).after(done)
+        weight_C = np.ones(len(plan.ids_C)) if uniform else np.diff(self.ready.shards.start_N)[plan.ids_C]
+        plan = dataclasses.replace(plan, weight_C=weight_C / weight_C.sum())
+        return self._ask_clients(Exchange(function, shared, plan, "mean", measure=True, kind=kind)).parts[0]
+
+    def measure(
+        self, server: Server, ends: Callable[[Mapping[str, float]], bool]
+    ) -> tuple[dict[str, float], pd.DataFrame | None]:
+        """A row of metrics, and the table of clients if they are evaluated in this round.
+
+        Args:
+            server: the server with the model.
+            ends: given the model's metrics, returns whether the run may end in this round.
+        """
+        while self._pending_warnings:
+            warnings.warn(self._pending_warnings.pop(0), ResultWarning, stacklevel=2)
+        if self.ready.network.facts.uncalled and self.settings.function is None:
+            return {}, None
+        row = self.of_server(server)
+        row |= self.of_kinds(server)
+        every = self.settings.every or 1
+        before = server.round - self.ready.simulation.evaluate_every
+        due = server.round // every > before // every or ends(row)
+        if not due or not {CLIENTS_TEST, UNSEEN} & set(self.held):
+            return row, None
+        training = self._training_clients(server) if CLIENTS_TEST in self.held else []
+        unseen = self._unseen_clients(server) if UNSEEN in self.held else []
+        self._warn_once([*training, *unseen])
+        training = [numbers for numbers in training if numbers.metric not in self._left_out]
+        unseen = [numbers for numbers in unseen if numbers.metric not in self._left_out]
+        for numbers in (*training, *_most_personal(training), *unseen):
+            spread = numbers.part != VALIDATION or numbers.model == CLIENT
+            better = self.directions.get(numbers.metric) or self.settings.direction(numbers.metric)
+            row |= numbers.summary(better or direction(numbers.metric), spread)
+        if not training and not unseen:
+            return row, None
+        row |= self._clients_by_kind(_most_personal(training))
+        return row, self._table(server.round, training, unseen)
+
+    def _warn_once(self, numbers: list[ClientNumbers]) -> None:
+        """Warn once about undefined metrics, and once about each kind of model that diverges."""
+        if not self._warned:
+            tell_undefined(numbers)
+        for model, count in count_diverged(numbers).items():
+            if model not in self._warned:
+                warnings.warn(
+                    f"The {model} models of {count} clients are no longer finite, which counts as an accuracy of 0. "
+                    "Try a smaller learning rate.",
+                    TrainingWarning,
+                    stacklevel=2,
+                )
+        self._warned |= {"undefined", *count_diverged(numbers)}
+
+    # ---- the global model ----------------------------------------------------------------------------------
+
+    def of_server(self, server: Server) -> dict[str, float]:
+        """The columns of the global model on the test sets and on all validation examples."""
+        x_P = whole_model(server)
+        row = self._pooled_metrics(x_P, TEST)
+        if VALIDATION in self.held:
+            row |= {f"val_{name}": value for name, value in self._pooled_metrics(x_P, VALIDATION).items()}
+        return row | self._on_named_sets(x_P)
+
+    def of_kinds(self, server: Server) -> dict[str, float]:
+        """The columns of each kind's part of the global model on the test set."""
+        row = {}
+        for g, kind in enumerate(self.ready.kinds or ()):
+            x_K = model_of_kind(server.x_P[kind.columns_K], server, g)
+            found = self._of_kind(server.at(server.x_P.index_copy(0, kind.columns_K, x_K)), g)
+            row |= {f"kind{g}_{name}": value for name, value in found.items() if name not in self._left_out}
+        return row
+
+    def _of_kind(self, server: Server, kind: int) -> dict[str, float]:
+        return self._on_set(server.x_P, TEST, kind)
+
+    def _unseen_clients(self, server: Server) -> list[ClientNumbers]:
+        """Metrics of the global model for the clients that never train."""
+        return self.on_clients(whole_model(server), UNSEEN)
+
+    def _on_named_sets(self, x_P: Tensor) -> dict[str, float]:
+        """The columns of all further test sets."""
+        data = self.ready.setup.dataset
+        row = {}
+        for name, (part, named) in zip(data.test_sets, named_sets(data).items(), strict=True):
+            try:
+                found = (
+                    means(*self.fleet.evaluate(x_P, part))
+                    if named.accuracy_as
+                    else self._pooled_metrics(x_P, part)
+                )
+            except IndexError as error:
+                raise ConfigError(
+                    f"The network cannot read the test set {name}, which may have tokens beyond its vocabulary: {error}"
+                ) from error
+            row |= named.columns(name, found)
+        # A metric of the user's keeps its column.
+        return {column: value for column, value in row.items() if column not in self.directions}
+
+    def _pooled_metrics(self, x_P: Tensor, part: str) -> dict[str, float]:
+        """A model's metrics on a whole set of examples, except those that rely on a wrongly guessed loss."""
+        return {name: value for name, value in self._on_set(x_P, part).items() if name not in self._left_out}
+
+    def _on_set(self, x_P: Tensor, part: str, kind: int | None = None) -> dict[str, float]:
+        """Loss, accuracy and metrics of a model on a whole set."""
+        data = self.ready.setup.dataset
+        examples = (
+            int(self.held[part].sizes_N.sum()) if part in self.held else len(targets_by_set(data)[part])
+        )
+        if not needs_outputs(self.settings.metrics, data, examples):
+            row = means(*self.fleet.evaluate(x_P, part, kind))
+            derived: dict[str, Any] = {
+                m.column: m.of_cross_entropy(row["loss"]) for m in self.settings.metrics
+            }
+            return row | derived
+        scores = self.fleet.scores(x_P, part, True, kind)
+        y = torch.from_numpy(self._targets(part))
+        assert scores.out_n is not None
+        metrics = {"loss": float(scores.loss_n.mean(dtype=np.float64))}
+        if scores.hits_n is not None:
+            metrics["accuracy"] = float(scores.hits_n.mean(dtype=np.float64))
+        out = torch.from_numpy(scores.out_n)
+        return metrics | {
+            m.column: float(m.measure(outputs_for(m, self.ready.network, out), y))
+            for m in self.settings.metrics
+        }
+
+    def _targets(self, part: str) -> np.ndarray:
+        data = self.ready.setup.dataset
+        if part not in self.held:
+            return targets_by_set(data)[part]
+        start_N = self.held[part].start_N
+        return data.y_train[start_N[0] : start_N[-1]]
+
+    def on_clients(self, x_P: Tensor, part: str) -> list[ClientNumbers]:
+        """Metrics of the global model on each client's examples in a set."""
+        scores = self.fleet.scores(x_P, part, bool(self.settings.metrics))
+        y_n = self._targets(part) if self.settings.metrics else np.empty(0)
+        scores_by_client = by_client(scores, self.held[part], y_n, self.settings.metrics, self.ready.network)
+        chosen = slice(None) if part == UNSEEN else self.ids
+        sizes_C = self.held[part].sizes_N[chosen]
+        return of_model(
+            "server", part, {name: value_N[chosen] for name, value_N in scores_by_client.items()}, sizes_C
+        )
+
+    # ---- the clients' own ------------------------------------------------------------------------------------
+
+    def _training_clients(self, server: Server) -> list[ClientNumbers]:
+        """Metrics of each model for the evaluated clients that train."""
+        x_P = whole_model(server)
+        personal = tuple(m for m in self.models if m != "server")
+        is_lazy = isinstance(self.ready.setup.dataset.x_train, LazyArray)
+        if is_lazy and len(self.ids) < self.ready.shards.number and not self.ready.kinds:
+            # Scores of whole sets would read the examples of all clients.
+            numbers = self._client_models(server, self.models)
+            return [n for n in numbers if not (personal and n.model == "server" and n.part == VALIDATION)]
+        numbers = self.on_clients(x_P, CLIENTS_TEST) if "server" in self.models else []
+        if VALIDATION in self.held and not personal:
+            numbers += self.on_clients(x_P, VALIDATION)
+        if personal:
+            numbers += self._client_models(server, personal)
+        return numbers
+
+    def _client_models(self, server: Server, models: tuple[str, ...]) -> list[ClientNumbers]:
+        """Metrics of models that clients keep or fine-tune."""
+        ready = self.ready
+        parts = tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
+        plan = ready.plan_for(self.ids, server.round).after(server.round)
+        reports = {}
+        # Within one exchange, a model would go on from the state and the draws that another has left.
+        for model in models:
+            shared = model, parts, self.settings.metrics, ready.simulation.rule, *server.parts()
+            exchange = Exchange(personal_models.report_metrics, shared, plan, "none", measure=True)
+            reports |= self._ask_clients(exchange).reports
+        place = np.argsort(plan.ids_C)
+        numbers = []
+        for model, part in itertools.product(models, parts):
+            keys = {name: personal_models.key(model, part, name) for name in self.directions}
+            columns = {name: reports[key][place] for name, key in keys.items() if key in reports}
+            numbers += of_model(model, part, columns, self.held[part].sizes_N[self.ids])
+        return numbers
+
+    def _clients_by_kind(self, numbers: list[ClientNumbers]) -> dict[str, float]:
+        """The means of these metrics over the test examples of each kind's clients."""
+        kinds = self.ready.kinds
+        if kinds is None:
+            return {}
+        row = {}
+        on_tests = [each for each in numbers if each.part == CLIENTS_TEST]
+        for g, each in itertools.product(range(len(kinds)), on_tests):
+            value_C = np.where(kinds.kind_N[self.ids] == g, each.value_C, np.nan)
+            found = dataclasses.replace(each, value_C=value_C).summary(None, spread=False)
+            row |= {f"kind{g}_{name}": value for name, value in found.items()}
+        return row
+
+    def _ask_clients(self, exchange: Exchange) -> Partial:
+        """Run an exchange and return the clients' answer. Repeat it if an actor dies that keeps no client state."""
+        for attempt in range(RETRIES):
+            try:
+                return ask(self.fleet, exchange)
+            except HostLost:
+                if self.fleet.keeps_rows or attempt == RETRIES - 1:
+                    raise
+        raise AssertionError
+
+    # ---- the table -------------------------------------------------------------------------------------------
+
+    def _table(self, round: int, training: list[ClientNumbers], unseen: list[ClientNumbers]) -> pd.DataFrame:
+        """One row for each evaluated client. Those that never train come last."""
+        import pandas as pd  # imported late, because it takes half a second
+
+        parts = []
+        shards = self.ready.shards
+        if training:
+            parts.append(self._rows(round, self.ids, shards, self.ids, training))
+        if unseen:
+            clients = self.held[UNSEEN]
+            ids = np.arange(clients.number)
+            parts.append(self._rows(round, shards.number + ids, clients, ids, unseen))
+        return pd.concat(parts, ignore_index=True)
+
+    def _rows(
+        self,
+        round: int,
+        numbers_C: np.ndarray,
+        shards: Shards,
+        ids_C: np.ndarray,
+        numbers: list[ClientNumbers],
+    ) -> pd.DataFrame:
+        import pandas as pd
+
+        skew_N = label_skew(self.ready.setup.dataset, self.ready.shards, shards)
+        facts = {"round": round, "client": numbers_C, "unseen": shards is not self.ready.shards}
+        names_N = client_names(self.ready.setup.dataset, shards)
+        if names_N is not None:
+            facts["name"] = names_N[ids_C]
+        if self.ready.kinds and shards is self.ready.shards:
+            facts["kind"] = self.ready.kinds.kind_N[ids_C]
+        facts["examples"] = shards.sizes_N[ids_C]
+        if skew_N is not None:
+            facts["label_skew"] = skew_N[ids_C]
+        return pd.DataFrame(facts | {column.column: column.value_C for column in numbers})
+
+
+def before_evaluation(server: Server) -> Server:
+    """Return the server as the last round left it, without the statistics that an evaluation has estimated since."""
+    averaged_S = server.state.replaced.get(AVERAGED)
+    if averaged_S is None:
+        return server
+    state = dataclasses.replace(server.state, replaced={}, kinds=without_statistics(server.state.kinds))
+    x_P = torch.cat([server.x_P[: -len(averaged_S)], averaged_S])
+    return dataclasses.replace(server, x_P=x_P, state=state)
+
+
+def _with_kinds(server: Server, entries: Mapping[str, Tensor]) -> Server:
+    state = dataclasses.replace(server.state, kinds={**server.state.kinds, **entries})
+    return dataclasses.replace(server, state=state)
+
+
+def _most_personal(training: list[ClientNumbers]) -> list[ClientNumbers]:
+    """Return the metrics of the most personal evaluated model, named "client" so that methods can be compared."""
+    model = max((numbers.model for numbers in training), key=MODELS.index, default=None)
+    return [dataclasses.replace(numbers, model=CLIENT) for numbers in training if numbers.model == model]
+
+
+def require_apart(evaluation: Evaluation, row: Mapping[str, Any], more: Mapping[str, Any]) -> None:
+    """Refuse a column of a test set or of the function if a rule or a probe reports it too, in ``more``."""
+    if evaluation.function is not None and (both := sorted(row.keys() & more.keys())):
+        raise ConfigError(
+            f"Evaluation.function gives the column {both[0]}, which another component of the experiment reports too. "
+            "Give one of them another name."
+        )
+    for each in evaluation.test_sets:
+        for column in sorted(map(each.column, evaluation.measured)):
+            if column in row and column in more:
+                raise ConfigError(
+                    f"The test set {each.name} has the column {column}, which another component of the experiment "
+                    "reports too. Give the set another name."
+                )
+
+
+def means(loss: float, accuracy: float | None) -> dict[str, float]:
+    """Return loss and accuracy as metrics, omitting accuracy where it is undefined."""
+    return {"loss": loss} | ({} if accuracy is None else {"accuracy": accuracy})
+
+
+def _measured_models(ready: Prepared) -> tuple[str, ...]:
+    """Return the requested models that exist.
+
+    Raises:
+        ConfigError: none of the requested models exists.
+    """
+    rule = ready.simulation.rule
+    wanted = ready.simulation.evaluation
+    has_personal = rule.own_models or has_personal_models(ready.simulation) or ready.kinds is not None
+    models = tuple(m for m in dict.fromkeys(wanted.models) if m != "own" or has_personal)
+    if tests_clients(ready.simulation) and not models:
+        raise ConfigError(
+            f"Evaluation.models is {list(wanted.models)}, but {type(rule).__name__} leaves clients no models of their "
+            "own. Add 'server' or 'tuned', or use a rule that does, such as Ditto."
+        )
+    return models
+
+
+def _sample(ready: Prepared) -> np.ndarray:
+    """The clients to evaluate, in increasing order."""
+    number = ready.shards.number
+    wanted = ready.simulation.evaluation.clients
+    if wanted is None:
+        return np.arange(number)
+    size = max(1, round(wanted * number)) if isinstance(wanted, float) else min(wanted, number)
+    return streams.choice(streams.key(ready.simulation.seed, "measured"), number, size).numpy()
+
+
+def measure(probes: list[Probe], clients: Clients, rule: Rule, server: Server) -> dict[str, float]:
+    """Measurements of probes that all run before the round, or all after it."""
+    seen: dict[str, float] = {}
+    if any(not probe.after for probe in probes):
+        server = rule.informed(clients, server)
+    for probe in probes:
+        seen |= {
+            name: _plain(probe, name, value) for name, value in probe.measure(clients, rule, server).items()
+        }
+    return seen
+
+
+def _plain(probe: Probe, name: str, value: Any) -> Any:
+    """A measurement as a plain number, also from numpy and torch."""
+    if name in COLUMNS:
+        raise ConfigError(
+            f"{type(probe).__name__}.measure returns {name!r}, which is a column of every run's metrics. Give it "
+            "another name."
+        )
+    if isinstance(value, (np.generic, np.ndarray, Tensor)) and math.prod(value.shape) == 1:
+        value = value.item()
+    if value is None or isinstance(value, (bool, str, float)):
+        return value
+    if isinstance(value, int):
+        return value if abs(value) < 1 << 53 else float(value)
+    raise ConfigError(
+        f"{type(probe).__name__}.measure must return a number for each name, got {shown(value)} for {name!r}. Reduce "
+        "it to one number, or give each of its numbers a name."
+    )

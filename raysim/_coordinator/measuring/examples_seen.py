@@ -1,0 +1,73 @@
+"""Counts the examples that a round has learnt from, for the columns ``examples_seen`` and ``tokens_seen``.
+
+This is the data that were used, not the arithmetic: the batch of a local step counts once, however many gradients or
+models it serves. All of a client's examples count in each exchange in which it passes over them. Clients that are late
+or fail add nothing: their work never reaches the model, and how far they came is not simulated.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+import numpy as np
+
+from raysim._clients.work_counts import EXAMPLES, Work, examples_in
+from raysim._core.local_training import Local
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.channel.clients import Clients
+
+
+def examples_seen(clients: Clients | Arrivals, local: Local, sizes_N: np.ndarray) -> int:
+    """Return the examples of all clients that are counted in a round that has ended."""
+    if not clients.number:
+        return 0
+    if not isinstance(clients, Clients) or clients.kinds is None:
+        return _seen_by(clients, slice(None), clients.works, local, sizes_N)
+    kind_C = clients.kinds.kind_N[clients.ids]
+    seen = 0
+    for kind in set(kind_C.tolist()):
+        works = [work.of_kind(kind) for work in clients.works]
+        seen += _seen_by(clients, kind_C == kind, works, local, sizes_N)
+    return seen
+
+
+def _seen_by(
+    clients: Clients | Arrivals,
+    some: np.ndarray | slice,
+    works: list[Work],
+    local: Local,
+    sizes_N: np.ndarray,
+) -> int:
+    """Return the examples of some of the clients, who have done the same work."""
+    sizes_C = sizes_N[clients.ids[some]]
+    passes = sum(work.passes > 0 for work in works)
+    seen = passes and passes * int(sizes_C.sum())
+    for extra in (extra for work in works for extra in work.extra if extra.trains):
+        seen += int(extra.amounts(sizes_C, local.examples_per_step)[1].sum())
+    seen -= sum(int(work.skipped_4C[3, some].sum()) for work in works if work.skipped_4C is not None)
+    if EXAMPLES in clients.reports:  # a training function draws as it likes
+        return seen + int(np.nansum(clients.reports[EXAMPLES][some], dtype=np.float64))
+    given_C = clients.plan.tasks.steps_C if isinstance(clients, Clients) else clients.given_steps_C
+    steps_C = local.steps_of(sizes_C) if given_C is None else given_C[some]
+    steps = range(int(steps_C.max()))
+    if any(work.rounds for work in works):
+        return (
+            seen + _in_steps(steps, steps_C, sizes_C, local) - _unseen([w for w in works if w.rounds], some)
+        )
+    by_steps = defaultdict(list)
+    for work in works:
+        by_steps[frozenset(k for k, gradients in enumerate(work.steps) if gradients)].append(work)
+    for k in frozenset().union(*by_steps):
+        seen += _in_steps(range(k, k + 1), steps_C, sizes_C, local)
+    return seen - sum(_unseen(alike, some) for alike in by_steps.values())
+
+
+def _in_steps(steps: range, steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> int:
+    until = lambda step: int(examples_in(np.minimum(steps_C, step), sizes_C, local).sum()) if step else 0
+    return until(steps.stop) - until(steps.start)
+
+
+def _unseen(works: list[Work], some: np.ndarray | slice) -> int:
+    """Return the examples that some clients have skipped in all of these exchanges, which offer the same batches."""
+    each = [work.skipped_4C[2, some] for work in works if work.skipped_4C is not None]
+    return int(np.min(each, 0).sum()) if len(each) == len(works) else 0

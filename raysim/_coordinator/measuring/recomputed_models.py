@@ -1,0 +1,55 @@
+"""Computes again the models that a run measures but does not store: those that depend on a client's examples."""
+
+from __future__ import annotations
+
+import warnings
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from torch import Tensor
+
+from raysim._clients.cohort import Cohort
+from raysim._clients.hardware.threads import threads
+from raysim._coordinator.legacy.checkpoint_choices import read_choices
+from raysim._coordinator.legacy.reader_corrections import data_to_resume_on
+from raysim._coordinator.prepare import prepare
+from raysim._coordinator.run_folder.resuming import resumed_origin
+from raysim._coordinator.worker_group import LocalFleet
+from raysim._core.placement import Placement
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.exchange import Exchange, ask
+from raysim._exchange.evaluation.personal_models import whole_models
+from raysim._exchange.rule import Rule
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.client_models import open_checkpoint
+
+
+def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int, model: str) -> Tensor:
+    """Return a client's "own" or "tuned" model after a round, [P], computed in this process as evaluation does.
+
+    Raises:
+        ConfigError: there is no such checkpoint or client, or the data or the network have changed.
+    """
+    with open_checkpoint(place, round) as (folder, found), threads(sim.placement.threads):
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # the run has given them
+            here = replace(sim, placement=Placement(threads=sim.placement.threads))
+            ready = prepare(here, read_choices(found.manifest), data_to_resume_on(place, here, found))
+            resumed_origin(place, folder, found, ready)
+        if not 0 <= client < ready.shards.number:
+            raise ConfigError(
+                f"Client {client} does not exist, or never trains. Give a number from 0 to {ready.shards.number - 1}."
+            )
+        fleet = LocalFleet(ready.setup, ready.device)
+        fleet.load_rows(found.rows())
+        shared = model, sim.rule, *found.server(ready.P).parts()
+        plan = ready.plan_for(np.array([client]), round).after(round)
+        x_P = ask(fleet, Exchange(_models, shared, plan, "rows", measure=True)).parts[0][0]
+        return ready.kinds.cut(x_P, int(ready.kinds.kind_N[client])) if ready.kinds else x_P
+
+
+def _models(cohort: Cohort, model: str, rule: Rule, *server: Any) -> Tensor:
+    return whole_models(cohort, model, rule, Server.of(*server)).expand(len(cohort), -1)

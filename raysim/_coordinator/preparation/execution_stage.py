@@ -1,0 +1,112 @@
+"""A stage of ``prepare``: chooses the device, the form and the block."""
+
+from __future__ import annotations
+
+import functools
+import warnings
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from torch import nn
+
+from raysim._clients.execution import choose_execution, feasible_forms, forms_to_time
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.round_plan import (
+    Shards,
+)
+from raysim._coordinator.audit.network_copy_check import require_faithful_copy
+from raysim._coordinator.preparation.client_kinds import BuiltKind, built_kinds
+from raysim._coordinator.preparation.device import RuleTrial, choose_device, device_of
+from raysim._coordinator.preparation.network_stage import Networks
+from raysim._coordinator.preparation.resume_choices import ResumeChoices
+from raysim._core.interfaces import Dataset
+from raysim._core.warning_categories import TrainingWarning
+from raysim._experiment.simulation import Simulation
+from raysim.models.custom import is_users
+
+
+class Computing(NamedTuple):
+    """How clients train, in the fields of ``Prepared``. ``kinds`` has their networks, if they differ."""
+
+    device: str
+    unused: str
+    form: str
+    block: int
+    forms: tuple[str, ...]
+    kinds: list[BuiltKind]
+
+
+def choose_computing(
+    sim: Simulation,
+    dataset: Dataset,
+    shards: Shards,
+    networks: Networks,
+    resumed: ResumeChoices | None,
+    try_rule: RuleTrial | None = None,
+) -> Computing:
+    """Choose how clients train. A resumed run keeps its form and block on the same kind of device."""
+    given, module, network = networks
+    device = device_of(sim.placement)
+    unused = ""
+    if device == "auto":
+        device, unused = choose_device(sim, module, network, dataset, shards, resumed, given, try_rule)
+    kept = (resumed or ResumeChoices()).for_device(device)
+    choose_form = functools.partial(_choose_form, sim, dataset, shards, device, resumed is not None)
+    if kinds := built_kinds(sim, dataset, module, network, choose_form, kept.kinds):
+        largest = max(kinds, key=lambda each: each.network.P)
+        return Computing(device, unused, largest.form, kept.block or largest.block, (largest.form,), kinds)
+    form, block, forms = choose_form(kept.form, given, network)
+    return Computing(device, unused, form, kept.block or block, tuple(forms), [])
+
+
+def _choose_form(
+    sim: Simulation,
+    dataset: Dataset,
+    shards: Shards,
+    device: str,
+    is_resumed: bool,
+    begun: str | None,
+    given: nn.Module,
+    network: NetworkFunction,
+) -> tuple[str, int, list[str]]:
+    """Return a network's form, its clients per block, and the forms to time; ``begun`` is a resumed run's form."""
+    cohort = sim.cohort_size(shards.number)
+    form, block = choose_execution(
+        sim.execution,
+        network,
+        dataset,
+        shards,
+        sim.local,
+        cohort,
+        device,
+        begun,
+        sim.rule.waits,
+        sim.placement.actors,
+    )
+    forms = [form]
+    if form == "fastest":
+        forms = feasible_forms(
+            forms_to_time(network, device, sim.execution.precision), network, dataset, shards, device
+        )
+    if is_users(sim.model) and not sim.local.is_own and not is_resumed:
+        network.checked_once(("copy",), lambda: require_faithful_copy(given, network, dataset))
+        _warn_of_decay(sim, network.facts.unused)
+    if network.hooked and form not in ("own", "private"):  # an earlier release may have chosen another
+        forms = ["loop"]
+    if forms == ["loop"] and form != "loop":
+        form, block = choose_execution(
+            sim.execution, network, dataset, shards, sim.local, cohort, device, "loop"
+        )
+    return form, block, forms
+
+
+def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:
+    """Warn of weight decay outside local training, which cannot know which parameters had a gradient."""
+    parts = (sim.rule, *vars(sim.rule).values())
+    if unused and any(getattr(part, "weight_decay", 0) for part in parts):
+        warnings.warn(
+            f"The model's parameter '{unused[0]}' gets no gradient, but the weight decay of {type(sim.rule).__name__} "
+            "shrinks it. Freeze it with requires_grad_(False).",
+            TrainingWarning,
+            stacklevel=3,
+        )

@@ -1,0 +1,136 @@
+"""The memory that any run of a network takes, for its checks and for a local step, before either begins."""
+
+from __future__ import annotations
+
+import warnings
+from contextlib import suppress
+from typing import Any
+
+import numpy as np
+import torch
+from torch import nn
+
+from raysim._clients.hardware import memory_estimate
+from raysim._clients.hardware.network_size import Size
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.checks.trial_step import few_examples
+from raysim._clients.neural_network.functional_call import NetworkFunction, layer_outputs
+from raysim._coordinator.preparation.memory_sizes import LIBRARIES, PROCESS
+from raysim._core import streams
+from raysim._core.interfaces import Dataset, Model
+from raysim._core.local_training import Local
+from raysim._core.losses import CrossEntropy
+from raysim._core.machine import large_vectors
+from raysim._core.traits import trait
+from raysim._core.warning_categories import PerformanceWarning
+from raysim.models.custom import is_users
+
+CHECKS = 8
+"""Vectors that the checks of a network take before the run, with its copies."""
+ERROR = 1.2
+"""Factor by which the estimate may be too high."""
+SHORTENED = 32
+"""Examples to which ``raysim plan`` may cut a batch that is meant for another machine."""
+
+
+def require_for_checks(outputs: int, size: Size) -> None:
+    """Refuse a large network if its checks alone would pass the memory: a job would be killed without a reason."""
+    if size.nbytes >= large_vectors.LARGE:
+        checks = LIBRARIES + PROCESS + 4.0 * size.trained * CHECKS
+        needed = max(size.nbytes, checks / ERROR if 4 * size.trained >= large_vectors.LARGE else 0)
+        advice = "Use a smaller network, or more memory."
+        memory_estimate.require(
+            f"This run, with {outputs:,} outputs and {size.parameters:,} parameters,", needed, advice
+        )
+
+
+def require_window(dataset: Dataset) -> None:
+    """Refuse windows so long that the logits of one pass the memory."""
+    if not isinstance(dataset.loss, CrossEntropy) or dataset.y_train.ndim < 2:
+        return
+    advice = "Use a smaller length."
+    scores = memory_estimate.bytes_of_outputs(dataset)
+    what = f"The logits of {_examples(dataset, 1)}, with {dataset.outputs:,} classes,"
+    memory_estimate.require(what, 2.0 * scores, advice)  # with their logarithms
+
+
+def require_trials(model: Model, module: nn.Module, dataset: Dataset) -> None:
+    """Refuse long windows if the network is checked on several whole ones, and these pass the memory."""
+    if not isinstance(dataset.loss, CrossEntropy) or getattr(module, "takes_any_length", False):
+        return
+    each = max(
+        memory_estimate.bytes_of_outputs(dataset), 3 * 4 * _attention(model, dataset)
+    )  # also masked, and as shares
+    if each >= large_vectors.LARGE:
+        number = len(few_examples(dataset)[0])
+        what = f"Checking the network on {_examples(dataset, number)}"
+        memory_estimate.require(what, float(number) * each, "Use a smaller length.")
+
+
+def _attention(model: Any, dataset: Dataset) -> int:
+    """Return the attention scores that a block writes out for one window. No layer's output shows them."""
+    return model.heads * dataset.x_train.shape[1] ** 2 if trait(model, "stores_attention") else 0
+
+
+def largest_batch(local: Local, sizes_N: np.ndarray) -> int:
+    """Return the most examples that a client passes through the network at once."""
+    largest = int(sizes_N.max())
+    return min(largest, local.batch_size or largest)
+
+
+def step_bytes(activations: float, dataset: Dataset, batch: int) -> float:
+    """Return the bytes of a step's logits, their logarithms and gradients, and so many activations for each example."""
+    return batch * (4 * activations + 3 * memory_estimate.bytes_of_outputs(dataset))
+
+
+def least_step(model: Any, module: nn.Module, dataset: Dataset, local: Local, batch: int) -> float:
+    """Return bytes that a step is sure to take: half of the estimate, with the activations that are sure to be kept."""
+    if not _is_large(dataset, local, batch) or local.batch_size is None:  # full gradients come in pieces
+        return 0.0
+    activations = 0
+    windows = dataset.y_train.ndim == 2 and dataset.x_train.shape == dataset.y_train.shape
+    windows = windows and dataset.x_train.dtype.kind in "iu"
+    # Users' networks, and frozen layers, may free theirs. A network that fails here is refused by its checks.
+    if windows and not is_users(model) and all(p.requires_grad for p in module.parameters()):
+        gates = sum(4 * m.hidden_size * m.num_layers for m in module.modules() if isinstance(m, nn.LSTM))
+        token = torch.zeros(1, 1, dtype=torch.int64)
+        with suppress(RuntimeError, TypeError), torch.no_grad(), torch_generator.seeded(streams.key("size")):
+            activations = dataset.y_train.shape[1] * (gates + layer_outputs(module, lambda: module(token)))
+    attention = model.layers * _attention(model, dataset) if trait(model, "stores_attention") else 0
+    return step_bytes(activations, dataset, batch) / 2 + 4.0 * batch * attention
+
+
+def require_step(needed: float, dataset: Dataset, batch: int) -> None:
+    """Refuse a step on so many examples if this machine has fewer bytes than it needs."""
+    memory_estimate.require(f"A step on {_examples(dataset, batch)}", needed, _advice(batch))
+
+
+def warn_of_step(network: NetworkFunction, dataset: Dataset, local: Local, batch: int) -> None:
+    """Warn if the estimate for a step passes this machine's memory."""
+    needed = step_bytes(network.activations(), dataset, batch) if _is_large(dataset, local, batch) else 0
+    if needed > memory_estimate.physical():
+        warnings.warn(
+            f"A step on {_examples(dataset, batch)} may need about {needed / 1e9:,.1f} GB of memory, and "
+            f"{memory_estimate.owner()} has {memory_estimate.physical() / 1e9:.1f} GB. {_advice(batch)}",
+            PerformanceWarning,
+            stacklevel=2,
+        )
+
+
+def _is_large(dataset: Dataset, local: Local, batch: int) -> bool:
+    """Return whether a step has many logits at once. DP-SGD computes in pieces, and so may a user's function."""
+    whole = isinstance(dataset.loss, CrossEntropy) and not local.privacy and not local.train
+    return whole and batch * memory_estimate.bytes_of_outputs(dataset) >= large_vectors.LARGE
+
+
+def _advice(batch: int) -> str:
+    if batch == 1:
+        return "Use a smaller length or network."
+    return "Use a smaller Local.batch_size; Local.accumulate makes one step of several batches."
+
+
+def _examples(dataset: Dataset, number: int) -> str:
+    plural = "" if number == 1 else "s"
+    if dataset.y_train.ndim == 2:
+        return f"{number:,} window{plural} of {dataset.y_train.shape[1]:,} tokens"
+    return f"{number:,} example{plural}"

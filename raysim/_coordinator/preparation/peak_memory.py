@@ -1,0 +1,96 @@
+"""The peak memory of a run with a large model on CPUs, estimated before its first round.
+
+Most of it is vectors of the model's size, which ``memory_sizes.py`` counts. ``python -m raysim.bench.large`` prints the
+estimate beside what it measures.
+"""
+
+from __future__ import annotations
+
+import math
+import warnings
+from typing import NamedTuple
+
+from raysim._clients.datasets.evaluation_sets import examples_in_chunk
+from raysim._clients.hardware import memory_estimate
+from raysim._clients.round_plan import number_of_blocks
+from raysim._coordinator.preparation.memory_sizes import LIBRARIES, PROCESS, RAY
+from raysim._coordinator.preparation.minimum_memory import CHECKS, ERROR, step_bytes
+from raysim._coordinator.prepare import Prepared
+from raysim._core.warning_categories import PerformanceWarning
+
+
+class Footprint(NamedTuple):
+    """Bytes at the peak of a run, in all its processes on this machine.
+
+    Args:
+        counted: processes, data and vectors.
+        guessed: activations, and what the clients' rule and transforms keep.
+    """
+
+    counted: float
+    guessed: float
+
+
+def footprint(ready: Prepared, near: int) -> Footprint:
+    """Estimate the memory of a run.
+
+    Args:
+        ready: the prepared experiment.
+        near: number of its client actors that are on this machine.
+    """
+    sizes = ready.sizes
+    actors = ready.simulation.placement.actors
+    hosts = near if actors else 1
+    clients = hosts * max(1, ready.setup.visitors)
+    blocks = number_of_blocks(ready.cohort, ready.block)
+    busy_hosts = min(hosts, blocks)
+
+    sums = math.ceil(blocks / max(1, actors)).bit_length() - 1  # that wait in the ``Tree``
+    # A row that is alone and is sent unchanged becomes its block's sum.
+    if ready.block > 1 or ready.simulation.uplink:
+        sums += 1
+    training = busy_hosts * (ready.block * sizes.training_client + sums * sizes.model)
+
+    fixed = LIBRARIES + PROCESS + sizes.data + sizes.frozen
+    if actors:
+        # Ray's object store has the data, the module, the model and the answers.
+        fixed += RAY + near * PROCESS + sizes.data + sizes.frozen
+        working = training + sizes.server_step + (2 + busy_hosts) * sizes.model
+    else:
+        # The server's step reuses the vectors of training, but for the gradient.
+        working = max(training, sizes.model + sizes.server_step)
+    rounds = sizes.model + sizes.server + clients * sizes.kept_client + working  # with the module
+    checks = CHECKS * sizes.model + sizes.frozen
+    return Footprint(
+        counted=fixed + max(rounds, checks),
+        guessed=clients * sizes.maybe_kept + busy_hosts * _activations(ready),
+    )
+
+
+def _activations(ready: Prepared) -> float:
+    """Return the bytes of a step's activations, or of the outputs in an evaluation if these are more."""
+    data = ready.setup.dataset
+    outputs = memory_estimate.bytes_of_outputs(data)
+    step = step_bytes(ready.network.activations(), data, ready.batch)
+    return max(step, 2 * outputs * min(len(data.x_test), examples_in_chunk(data)))
+
+
+def check_peak_memory(ready: Prepared, near: int) -> int:
+    """Return the estimate in bytes, with a warning if this machine has less; arguments as for ``footprint``.
+
+    Raises:
+        ConfigError: it has too little, even if the estimate is too high.
+    """
+    needed = footprint(ready, near)
+    has = memory_estimate.physical()
+    what = f"This run, with {ready.network.P:,} parameters,"
+    advice = "Use a smaller network, fewer clients that keep state, or actors on several machines."
+    memory_estimate.require(what, needed.counted / ERROR, advice)
+    if sum(needed) > has:
+        warnings.warn(
+            f"{what} will need about {sum(needed) / 1e9:.1f} GB of memory, and {memory_estimate.owner()} has "
+            f"{has / 1e9:.1f} GB. {advice}",
+            PerformanceWarning,
+            stacklevel=2,
+        )
+    return int(sum(needed))

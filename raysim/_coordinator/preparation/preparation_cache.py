@@ -1,0 +1,66 @@
+"""Lets the trials of a sweep share the data and the checked network that one of them has prepared."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
+
+from raysim._core.common.equality import same
+from raysim._exchange.channel.transforms import poisons
+from raysim._experiment.storage.field_effects import Effect, fields_without
+from raysim.data.common.shared_cache import make_once, name_by_content
+
+if TYPE_CHECKING:
+    from raysim._experiment.simulation import Simulation
+
+T = TypeVar("T")
+Piece = Literal["data", "fingerprints", "network"]
+_LATER = Effect.ROUND | Effect.ROUNDING | Effect.MEASURING | Effect.END | Effect.OUTPUT
+_MAY_DIFFER = {"data": _LATER | Effect.NETWORK, "fingerprints": _LATER | Effect.NETWORK, "network": _LATER}
+"""Effects of the fields that a piece does not depend on."""
+_CURRENT: ContextVar[Reuse | None] = ContextVar("reuse", default=None)
+
+
+class Reuse:
+    """The pieces of the last experiments that were prepared.
+
+    Args:
+        most: how many of each to keep: as many as run at once, so that keeping them takes no more memory.
+    """
+
+    def __init__(self, most: int = 1) -> None:
+        self._most = most
+        self._kept: dict[Piece, list[tuple[list[Any], Any]]] = {piece: [] for piece in get_args(Piece)}
+
+    @contextlib.contextmanager
+    def active(self) -> Iterator[None]:
+        """Share pieces among the experiments that this thread prepares within the context."""
+        token = _CURRENT.set(self)
+        try:
+            yield
+        finally:
+            _CURRENT.reset(token)
+
+    def get(self, piece: Piece, sim: Simulation, make: Callable[[], T]) -> T:
+        """Return the piece of an experiment that is equal in all that matters, or else make it."""
+        key = list(fields_without(sim, _MAY_DIFFER[piece]).values())
+        if any(map(poisons, sim.uplink)):
+            key.append(sim.uplink)
+        kept = self._kept[piece]
+        if found := [value for other, value in kept if same(key, other)]:
+            return found[0]
+        for each in self._kept.values() if piece == "data" else [kept]:  # a network holds a view of its data
+            del each[self._most - 1 :]
+        name = name_by_content(piece, key) if piece == "fingerprints" else None
+        kept.insert(0, (key, make_once(name, make)))
+        return kept[0][1]
+
+
+def get_or_make(piece: Piece, sim: Simulation, make: Callable[[], T]) -> T:
+    """Return ``make()``, or within ``Reuse.active`` an earlier result."""
+    reuse = _CURRENT.get()
+    # The user's functions may change the data sets that they get, and own code decides what a row holds.
+    apart = sim.local.train or sim.evaluation.function or (piece == "network" and sim.local.is_own)
+    return make() if reuse is None or apart else reuse.get(piece, sim, make)

@@ -1,0 +1,118 @@
+"""Decides whether a run's ε holds. docs/privacy.md says what is released, to whom, and what is assumed.
+
+Whatever finds an assumption broken calls ``Ledger.withdraw``: ``unprotected_settings.py`` before the run,
+``rule_leak_detection.py`` for rules, ``uplink.py`` for transforms, ``channel/block_reply.py`` for client functions,
+``rounds.py`` for selections, and the mechanism for sampling and weights. From that round on the column is NaN. The
+accounts go on, so that a budget ends the run in the same round.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import math
+import warnings
+from dataclasses import replace
+
+import torch
+
+from raysim._clients.rows.personal_layers import PersonalLayers
+from raysim._coordinator.legacy.format_4_privacy import wrong_epsilon
+from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.privacy.example_privacy import HOLDS
+from raysim._coordinator.privacy.rule_leak_detection import watch_rule
+from raysim._coordinator.privacy.unprotected_settings import epsilon_columns, privacy_leaks
+from raysim._core.server import PersonalState, Server
+from raysim._core.warning_categories import NoGuaranteeWarning, ResultWarning, UnusedFieldWarning
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.privacy_read_tracking import EPSILON, EXAMPLE_EPSILON, READ_AT_CLIENT
+
+KEPT = (
+    "The layers in Simulation.keep get no noise, so for epsilon to hold, the global model has their initial values "
+    "and not the clients' mean. Its loss and accuracy say little. Measure the clients' own models, with "
+    "evaluation: {test: 0.2}."
+)
+REESTIMATED = (
+    "Evaluation.statistics is 'reestimated', which has no effect: it would put means of the training examples into the "
+    "model without noise, and epsilon would not hold. Leave it out."
+)
+
+
+class Guarantee:
+    """Keeps in ``ServerState.privacy`` whether each column of ε still holds.
+
+    Attributes:
+        hides_clients: whether whole clients are protected, so that no measurement may complete the global model.
+    """
+
+    def __init__(self, ready: Prepared) -> None:
+        self._ready = ready
+        self._columns = epsilon_columns(ready.simulation)
+        self.hides_clients = EPSILON in self._columns
+
+    @functools.cached_property
+    def _in_settings(self) -> dict[str, str]:
+        return {column: next(privacy_leaks(self._ready.simulation, column), "") for column in self._columns}
+
+    def warn_of_measurements(self) -> None:
+        """Warn of measurements that are kept out of the global model."""
+        simulation = self._ready.simulation
+        if self.hides_clients and self._ready.layout.personal:
+            warnings.warn(KEPT, ResultWarning, stacklevel=2)
+        if self.hides_clients and simulation.evaluation.statistics == "reestimated":
+            warnings.warn(REESTIMATED, UnusedFieldWarning, stacklevel=2)
+
+    def with_initial_layers(self, server: Server) -> Server:
+        """Return the server with initial values in place of the layers that clients keep."""
+        layout = self._ready.layout
+        if not isinstance(layout, PersonalLayers):
+            return server
+        columns_K = layout.own_K.cpu()
+        personal = PersonalState(self._ready.network.initial().cpu()[columns_K], columns_K)
+        return replace(server, state=replace(server.state, personal=personal))
+
+    def watch_clients(
+        self, clients: Clients | Arrivals
+    ) -> contextlib.AbstractContextManager[Clients | Arrivals]:
+        """Return a context that yields the clients for the rule, watched for reads that break a claimed ε."""
+        if not self._columns:
+            return contextlib.nullcontext(clients)
+        simulation = self._ready.simulation
+        if simulation.local.work == "equal time":  # a client's steps depend on who else takes part
+            clients.cohort_shows = True
+        return watch_rule(simulation.rule, clients)
+
+    def update_server_state(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
+        """Return the server with a record of whether each ε still holds after a round. Warn of those that fail."""
+        if not self._columns:
+            return after
+        for name in [name for name in clients.reports if name.startswith(READ_AT_CLIENT)]:
+            del clients.reports[name]
+            used = name.removeprefix(READ_AT_CLIENT)
+            reason = f"a client function uses cohort.{used}, which has no noise. Use only local steps"
+            clients.withdraw((EXAMPLE_EPSILON,), reason)
+        state = dict(after.state.privacy)
+        for column in self._columns:
+            reason = self._in_settings[column] or clients.withdrawn.get(column)
+            if reason:
+                clients.withdraw((column,), reason)
+                warnings.warn(
+                    f"The run has no privacy guarantee, and {column} is NaN: {reason}.",
+                    NoGuaranteeWarning,
+                    stacklevel=2,
+                )
+            state[HOLDS + column] = torch.tensor(not reason and self._holds(before, column))
+        return replace(after, state=replace(after.state, privacy=state))
+
+    def withdrawn(self, server: Server, clients: Clients | Arrivals | None = None) -> dict[str, float]:
+        """Return NaN for each column of ε that does not hold for a server, or after these clients' round."""
+        lately = clients.withdrawn if clients else {}  # no server is kept of a round that diverges
+        return {name: math.nan for name in self._columns if name in lately or not self._holds(server, name)}
+
+    def _holds(self, server: Server, column: str) -> bool:
+        verdict = server.state.privacy.get(HOLDS + column)
+        if verdict is not None:
+            return bool(verdict)
+        # Rounds without a verdict are those of an earlier release.
+        return not server.round or not any(wrong_epsilon(self._ready, column))

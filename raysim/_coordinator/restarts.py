@@ -1,0 +1,38 @@
+"""Begin again when local training changes a tensor that rows do not hold (see ``buffers_and_frozen_weights.py``).
+
+A run also begins again, on plain copies of its network, if an audit fails. An audit tries one client, so no earlier
+round is known to be right; and the result then depends neither on when the fault showed, nor on interruptions.
+
+Rules, optimisers and compressors keep vectors of a row's length in forms of their own, so rows cannot grow during a
+run. Nearly always the first client of the first round shows what changes, and little is lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from raysim._clients.neural_network.buffers_and_frozen_weights import SharedState, StateChanged
+
+T = TypeVar("T")
+NOTHING = SharedState()
+
+
+def repeat_attempt(
+    attempt: Callable[[SharedState], T],
+    state: SharedState = NOTHING,
+    give_up: Callable[[StateChanged], object] = lambda changed: None,
+) -> T:
+    """Repeat a function that prepares or runs one experiment, until its rows hold all that training changes.
+
+    Args:
+        attempt: gets what the attempts so far have found, for ``prepare``.
+        state: what is known before the first.
+        give_up: called when an attempt has failed, to free what it holds. It may raise the error again.
+    """
+    while True:
+        try:
+            return attempt(state)
+        except StateChanged as changed:
+            give_up(changed)
+            state = state.merged_with(changed.state)

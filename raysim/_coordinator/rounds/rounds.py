@@ -1,0 +1,294 @@
+"""Who takes part in the next round. See also ``timed_round.py``, ``ring_rounds.py`` and ``asynchronous.py``."""
+
+from __future__ import annotations
+
+import functools
+import warnings
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, TypeVar, cast
+
+import numpy as np
+
+from raysim._clients.round_plan import ALIKE, RoundPlan, Tasks
+from raysim._coordinator.preparation.initial_models import initial_models
+from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.privacy.example_privacy import ExampleSpending
+from raysim._coordinator.privacy.hidden_cohort_size import EmptyCohort, SecretCohort
+from raysim._coordinator.privacy.unprotected_settings import epsilon_columns
+from raysim._coordinator.rounds.attackers import Attackers
+from raysim._coordinator.rounds.candidate_losses import Candidates
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._core.traits import trait
+from raysim._core.warning_categories import TrainingWarning
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.channel.at_server.batch_norm_averaging import ServerStatistics
+from raysim._exchange.channel.at_server.lazy_means import HeldSums
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.exchange import Fleet
+from raysim._exchange.channel.privacy_read_tracking import EPSILON
+from raysim._exchange.clock.base_classes import SECOND, NoMoreRounds
+from raysim._exchange.clock.round_clock import RoundClock
+from raysim._exchange.evaluation.client_names import client_names
+from raysim.privacy.noise_calibration import secret_size
+from raysim.selection import Uniform, history
+from raysim.selection.chosen_ids import Roll, cohort_of
+from raysim.selection.compatibility_checks import needs_everyone
+from raysim.selection.pool import Pool, Protected
+from raysim.selection.reachable_clients import Reach
+
+C = TypeVar("C", bound=Clients)
+
+TOO_FEW = (
+    "A round is skipped, and the model does not change, if Simulation.selection chooses no client, or fewer than the "
+    "rule needs. The metric client_updates does not grow in such rounds."
+)
+LOSSES_READ = (
+    "Simulation.selection reads the clients' losses, which reach the server without noise and decide who trains. Use a "
+    "selection that reads none, such as Poisson or Uniform"
+)
+
+
+class Rounds:
+    """Rounds without simulated time: the experiment's selection chooses the cohort, and all of it answers.
+
+    Args:
+        ready: the prepared experiment.
+        fleet: the hosts of its clients.
+    """
+
+    def __init__(self, ready: Prepared, fleet: Fleet) -> None:
+        self.ready = ready
+        self.fleet = fleet
+        sim = ready.simulation
+        self.recording = sim.record is not None
+        self._roll = Roll(ready.shards.number, lambda: client_names(ready.setup.dataset, ready.shards))
+        self._protected: Protected = _privacy_unit(ready)
+        self._spending = sim.local.privacy and ExampleSpending(sim, ready.setup.local, ready.shards.sizes_N)
+        self._expected = secret_size(sim, ready.shards.number)
+        self._pool: Pool | None = None  # of the round in progress
+        self._candidates: Clients | None = None  # who reported their losses for it
+        self._held_sums = HeldSums(fleet)
+        self._attackers = Attackers(sim, ready.channel.uplink, ready.shards.number)
+        self._attackers.warn_of_absence()
+
+    def defer_model(self, clients: Clients | Arrivals) -> None:
+        """Let a model that the rule only observes stay on the actors, in a round that is not evaluated.
+
+        Running statistics and the record of each round read the model anyway.
+        """
+        is_read = self.ready.statistics or self.recording
+        is_remote = self.ready.simulation.placement.actors or getattr(self.fleet, "counts_traffic", False)
+        if type(clients) is Clients and is_remote and not is_read:
+            clients.held_sums = self._held_sums
+
+    def eligible(self, server: Server) -> np.ndarray | None:
+        """Return which clients may take part in the round that begins with this server, [N] bool; None for all."""
+        if self._spending is None:
+            return None
+        return self._spending.eligible(server, self.ready.tasks(1, server.round).steps_C)
+
+    def next(self, server: Server) -> Clients | Arrivals:
+        """Return the rule's handle on the clients of the round that begins with this server.
+
+        Raises:
+            NoMoreRounds: no client is eligible, or none is available, now or later.
+        """
+        selection = self.ready.simulation.selection
+        reach = self.reach(server)
+        if type(selection) is Uniform:  # it needs no pool and no checks, whose time small rounds would feel
+            ids, uniform = self._attackers.cohort(reach)
+            plan = self._plan(ids, server.round, uniform)
+            self._announce_next_round(plan)
+            return self.begin_cohort(plan, server)
+        candidates = Candidates(self.ready, self.fleet, server)
+        pool = Pool(
+            reach, self._roll, server.state.selection, selection.remembers, candidates.losses, self._protected
+        )
+        ids, weight = cohort_of(selection.choose(pool), self._roll, reach, type(selection).__name__)
+        ids, weight = self._drop_offline(ids, weight, reach, candidates)
+        plan = self._plan(ids, server.round, uniform=False)
+        plan = replace(plan, expected=self._expected if reach.everyone else 0)
+        if weight is not None:
+            plan = replace(plan, weight_C=weight[ids.searchsorted(plan.ids_C)])
+        self._pool = pool
+        self._candidates = candidates.asked
+        try:
+            clients = self.begin_cohort(plan, candidates.server)
+        finally:
+            self._candidates = None
+        candidates.charge(clients)
+        if pool.losses_read:
+            clients.withdraw((EPSILON,), LOSSES_READ)
+        return clients
+
+    def _announce_next_round(self, plan: RoundPlan) -> None:
+        """Tell a fleet of actors the plan after this one, if nothing but the seed decides it."""
+        ready = self.ready
+        expect = getattr(self.fleet, "expect_round", None)
+        is_regular = plan.uniform and plan.tasks is ALIKE and not ready.kinds
+        if (
+            expect
+            and is_regular
+            and ready.cohort < ready.shards.number
+            and plan.round + 1 < ready.simulation.rounds
+        ):
+            expect(functools.partial(ready.plan, plan.round + 1))
+
+    def _plan(self, ids: np.ndarray, round: int, uniform: bool) -> RoundPlan:
+        plan = self.ready.plan_for(ids, round, self.tasks(ids, round))
+        return plan if uniform else replace(plan, uniform=False)
+
+    def reach(self, server: Server) -> Reach:
+        """Return the clients among which the round that begins with this server chooses.
+
+        Raises:
+            NoMoreRounds: too few are eligible.
+        """
+        ready = self.ready
+        sim = self.ready.simulation
+        eligible_N = self.eligible(server)
+        number = ready.shards.number if eligible_N is None else int(eligible_N.sum())
+        if number == ready.shards.number:
+            eligible_N = None
+        elif needs_everyone(sim.rule, sim.local, sim.devices) or not self.enough(min(number, ready.cohort)):
+            who = f"Only {number} of {ready.shards.number} clients" if number else "No client"
+            too_few = ", too few for this experiment" if number else ""
+            raise NoMoreRounds(
+                f"{who} may still take part{too_few}: the run ends after round {server.round}."
+            )
+        return Reach(
+            sim.seed, server.round, ready.shards, ready.cohort, ready.times, server.state.now, eligible_N
+        )
+
+    def _drop_offline(
+        self, ids: np.ndarray, weight: np.ndarray | None, reach: Reach, candidates: Candidates
+    ) -> tuple[np.ndarray, np.ndarray | None]:
+        """Return those of the chosen clients that begin to train, with their weights; none if they are too few."""
+        candidates.supply(ids[candidates.still_there(ids)])
+        online = candidates.still_there(ids)
+        if not self.enough(int(online.sum())):
+            online[:] = False
+            if len(ids) or not trait(self.ready.simulation.selection, "may_choose_nobody", inherited=False):
+                warnings.warn(TOO_FEW, TrainingWarning, stacklevel=2)
+                candidates.idle(reach.arrival())  # or all later rounds would find the same clients offline
+        if weight is not None:
+            weight = weight[online]
+        return ids[online], weight
+
+    def enough(self, number: int) -> bool:
+        """Return whether the rule can run a round with so many clients."""
+        if not number:
+            return False
+        ready = self.ready
+        try:
+            ready.simulation.rule.fit(ready.shards.number, number, ready.simulation.local)
+        except ConfigError:
+            return False
+        return True
+
+    def tasks(self, ids: np.ndarray, round: int) -> Tasks:
+        """Return the steps of a round's clients, if they are not those of ``Local``."""
+        return self.ready.tasks(len(ids), round)
+
+    def begin_cohort(self, plan: RoundPlan, server: Server) -> Clients:
+        """Return the handle on a cohort that begins to train."""
+        return self.clients(plan, server)
+
+    def skip_round(
+        self, clients: Clients, server: Server, run: Callable[[Clients, Server], Server]
+    ) -> Server:
+        """Return the server after a round in which no client is counted.
+
+        Args:
+            clients: the empty cohort.
+            server: the server before the round.
+            run: runs the rule's round, which adds its noise if it must stay secret that the cohort was empty.
+        """
+        after = clients.skipped(server)
+        if not clients.plan.expected:
+            return after
+        plan = self.ready.plan_for(np.zeros(1, np.int64), server.round, self.ready.tasks(1, server.round))
+        plan = replace(plan, uniform=False, expected=clients.plan.expected)
+        empty = self.clients(plan, after, kind=EmptyCohort, recording=False)
+        after = run(empty, after)
+        clients.notes |= empty.notes
+        clients.withdrawn |= empty.withdrawn
+        clients.add_bits(down=(empty.received - empty.received_alone) * clients.total)
+        return after
+
+    def update_server_state(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
+        """Return the server after a round, with what it keeps for the selection and for ``Local.privacy``."""
+        if self._spending:
+            after = self._spending.update_server_state(clients, before, after, self.tasks)
+        pool = self._pool
+        self._pool = None
+        if pool is None or not isinstance(clients, Clients):
+            return after
+        kept = history.stored_state(pool.state)
+        if self.ready.simulation.selection.remembers:
+            kept |= history.with_round(before.state.selection, pool.total, before.round, _outcome(clients))
+        return replace(after, state=replace(after.state, selection=kept))
+
+    def clients(
+        self,
+        plan: RoundPlan,
+        server: Server,
+        clock: RoundClock | None = None,
+        kind: Callable[..., C] = Clients,
+        **options: Any,
+    ) -> C:
+        """Return a handle on given clients.
+
+        Args:
+            plan: the clients and their blocks.
+            server: the server before the round.
+            clock: their simulated time.
+            kind: ``Clients``, or a subclass.
+            options: more arguments of ``Clients``.
+        """
+        ready = self.ready
+        statistics = None
+        rule = ready.simulation.rule
+        if (
+            ready.statistics
+            and rule.waits
+            and not ready.channel.protects
+            and not trait(rule, "several_models")
+        ):
+            statistics = ServerStatistics(server.x_P, ready.statistics, ready.channel.own_rule)
+        options = {"statistics": statistics, "recording": self.recording} | options
+        if plan.expected and kind is Clients:
+            kind = cast("Callable[..., C]", SecretCohort)
+        clients = kind(
+            self.fleet, plan, ready.P, ready.shards.number, ready.channel, server.state, clock, **options
+        )
+        clients.model = ready.setup.module, ready.network, ready.layout
+        clients.dataset = ready.setup.dataset
+        clients.share_examples = ready.shards.sharing is not None
+        clients.initial_models = functools.partial(initial_models, ready)
+        if self._candidates:
+            clients.hold(self._candidates)
+        return clients
+
+
+def _privacy_unit(ready: Prepared) -> Protected:
+    """Return whose privacy the run claims: "examples" or "clients". None for no claim, or a withdrawable ε."""
+    sim = ready.simulation
+    if sim.local.privacy:
+        return "examples"
+    noised = any(getattr(transform, "delta", None) for transform in sim.uplink)
+    if noised and EPSILON not in epsilon_columns(sim):
+        return "clients"
+    return None
+
+
+def _outcome(clients: Clients) -> history.CohortOutcome:
+    """Return what became of a round's clients: first those that were counted, then the others."""
+    late, taken = clients.late or (np.empty(0, np.int64), np.empty(0))
+    unknown = np.full(clients.number, np.nan)
+    seconds_C = np.r_[clients.clock.taken_C if clients.clock else unknown, taken] / SECOND
+    loss_C = np.r_[clients.reports.get("train_loss", unknown), np.full(len(late), np.nan)]
+    is_late_C = np.arange(len(loss_C)) >= clients.number
+    return history.CohortOutcome(np.r_[clients.ids, late], is_late_C, loss_C, seconds_C)

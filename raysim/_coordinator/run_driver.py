@@ -1,0 +1,321 @@
+"""The run's process: opens the folder, prepares the experiment, starts its hosts, runs the rounds and closes all.
+
+That process is the user's own or a coordinator actor; ``launch.py`` decides.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, TypeVar
+
+from raysim._clients.hardware.allocator import give_back, reusing_memory
+from raysim._clients.hardware.gpu_memory import emptying_cache
+from raysim._clients.hardware.threads import threads
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.neural_network.buffers_and_frozen_weights import (
+    NeedsPlainCopies,
+    SharedState,
+    StateChanged,
+)
+from raysim._clients.numba_kernels.cache import is_filled
+from raysim._coordinator import restarts
+from raysim._coordinator.coordinator import Coordinator
+from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+from raysim._coordinator.legacy.checkpoint_choices import read_choices, with_rounds_as_begun
+from raysim._coordinator.legacy.reader_corrections import data_to_resume_on
+from raysim._coordinator.listeners.events import EventLog, Watch
+from raysim._coordinator.listeners.ray_metrics import Telemetry
+from raysim._coordinator.outcome import Outcome
+from raysim._coordinator.preparation import peak_memory
+from raysim._coordinator.preparation.device_advice import advice, computes
+from raysim._coordinator.preparation.resume_choices import ResumeChoices
+from raysim._coordinator.prepare import Prepared, prepare
+from raysim._coordinator.run_folder.writer import RunFolder, RunRecord
+from raysim._coordinator.worker_group import HostLost, LocalFleet, NoHosts
+from raysim._core.interfaces import Dataset
+from raysim._core.machine import large_vectors
+from raysim._core.user_code import component_copies
+from raysim._core.warning_categories import PerformanceWarning
+from raysim._experiment.config.writing import own_objects
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import checkpoint
+from raysim._experiment.storage.manifest import CheckpointError
+from raysim._report.events import Ready, Timed, Waiting, Warned
+
+T = TypeVar("T")
+LATE = (
+    "Local training first changes the model's '{}' in round {}, so the run begins again and shares it from the start. "
+    "To save that time, make it a trainable parameter where you create the model, and freeze it in Local.train."
+)
+AUDITED = "An audit by plain PyTorch has failed after round {}, so the run begins again."
+
+
+@emptying_cache()
+@torch_defaults()
+def conduct(
+    simulation: Simulation,
+    place: Path | str | None = None,
+    resume: bool = False,
+    log: EventLog | None = None,
+    telemetry: Telemetry | None = None,
+    reserved: Any = None,
+) -> Outcome:
+    """Run an experiment until it ends, is stopped or diverges.
+
+    Args:
+        simulation: the experiment.
+        place: the run's folder, a path or a URL; None to write nothing.
+        resume: continue the run in that folder.
+        log: receives events, and signals when the run should stop.
+        telemetry: exports Ray metrics; on Ray only.
+        reserved: resources for client actors, if they are reserved already (see ``placement_groups.py``).
+
+    Raises:
+        ConfigError: the experiment does not fit its data, this machine or the folder.
+        HostLost: client actors died repeatedly.
+        CheckpointError: the folder cannot be written.
+    """
+    log = log or EventLog()
+    with ExitStack() as stack:
+        stack.enter_context(threads(simulation.placement.threads))
+        folder = run = None
+        try:
+            with log.warnings_added():
+                folder = None if place is None else RunFolder(place, resume)
+                stack.callback(_close, folder, log)
+                last = folder.open(simulation) if folder else None
+                read = data_to_resume_on(place or "", simulation, last)
+                begun = with_rounds_as_begun(simulation, last)
+            run = Conductor(begun, log, folder, telemetry, reserved, reuse_memory)
+            stack.callback(run.close)
+            run.start(read_choices(last.manifest) if last else None, read)
+            return run.advance()
+        except BaseException as error:
+            if folder and not isinstance(error, CheckpointError):  # that one cannot be written
+                if folder.running:
+                    with log.warnings_added():
+                        folder.on_error(error, run and run.coordinator)
+                elif not resume:
+                    folder.withdraw()
+            if isinstance(error, HostLost):
+                raise HostLost(f"{error} The run gives up. {checkpoint.resume_advice(place)}") from None
+            raise
+
+
+@contextlib.contextmanager
+def reuse_memory() -> Iterator[None]:
+    """Keep freed memory and the server's vectors for the next round. Only a run that has its process to itself may."""
+    with reusing_memory():
+        large_vectors.reuse(True)
+        try:
+            yield
+        finally:
+            large_vectors.reuse(False)
+
+
+class Conductor:
+    """Drives one run: prepares it, starts its hosts, and runs its rounds.
+
+    It restarts if training changes a buffer that clients did not share yet.
+
+    Args:
+        simulation: the experiment.
+        log: receives events, and signals when the run should stop.
+        folder: the run's open folder; None to write nothing.
+        telemetry: exports Ray metrics.
+        reserved: resources for client actors, if they are reserved already.
+        while_running: returns a context that lasts as long as the hosts.
+    """
+
+    coordinator: Coordinator
+    """That of the latest attempt, from ``start`` on."""
+
+    def __init__(
+        self,
+        simulation: Simulation,
+        log: EventLog,
+        folder: RunFolder | None = None,
+        telemetry: Telemetry | None = None,
+        reserved: Any = None,
+        while_running: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
+    ) -> None:
+        self._simulation = simulation
+        self._log = log
+        self._folder = folder
+        self._telemetry = telemetry
+        self._reserved = reserved
+        self._while_running = while_running
+        self._hosts = ExitStack()
+        self._found = restarts.NOTHING  # what attempts that were given up have added to the rows
+        self._has_hosts = self._gave_up = False
+
+    def start(self, resumed: ResumeChoices | None = None, read: Dataset | None = None) -> None:
+        """Start the hosts, and evaluate the initial model or restore the folder's checkpoint; see ``prepare``."""
+        self._found = restarts.NOTHING
+        self._repeat(lambda: self._begin(resumed, read), again=lambda: None)
+
+    @torch_defaults()
+    def advance(self, rounds: int | None = None) -> Outcome:
+        """Run to the end, or at most so many more rounds. The outcome's status is "stopped" if rounds are left."""
+        until = self._simulation.rounds if rounds is None else self.coordinator.server.round + max(0, rounds)
+        run = lambda: self.coordinator.run(until - self.coordinator.server.round)
+        return self._repeat(run, again=run)
+
+    def close(self) -> None:
+        """Release the hosts."""
+        self._has_hosts = False
+        self._hosts.close()
+
+    def _repeat(self, work: Callable[[], T], again: Callable[[], T]) -> T:
+        """Return ``work()``. If the rows must grow, begin at round 0 and return ``again()``."""
+
+        def attempt(found: SharedState) -> T:
+            if not self._gave_up:
+                return work()
+            self._found = found
+            self._begin(None, None)
+            return again()
+
+        return restarts.repeat_attempt(attempt, self._found, self._give_up)
+
+    def _begin(self, resumed: ResumeChoices | None, read: Dataset | None) -> None:
+        parts = own_objects(self._simulation)
+        if resumed is None:
+            component_copies.undo_last_run(parts)
+        self._hosts.enter_context(component_copies.note_changes(parts))
+        with self._log.warnings_added():
+            ready = prepare(self._simulation, resumed, read, self._found, try_rule=find_rule_obstacle)
+            if self._folder and self._gave_up:
+                self._folder.begin_again()
+            elif self._folder:
+                self._folder.record_origin(ready)
+            self._gave_up = False
+            self.coordinator = _start_coordinator(
+                ready, self._log, self._folder, self._telemetry, self._reserved
+            )
+            self._hosts.callback(self.coordinator.fleet.close)
+            self._has_hosts = True
+        self._hosts.enter_context(self._while_running())
+        with self._log.warnings_added():
+            self.coordinator.begin()
+
+    def _give_up(self, changed: StateChanged) -> None:
+        """Say why rounds are lost, and close the hosts. An error of ``prepare`` is final."""
+        if not self._has_hosts:
+            raise changed
+        if round := self.coordinator.server.round:
+            is_audit = isinstance(changed, NeedsPlainCopies)
+            text = AUDITED.format(round) if is_audit else LATE.format(changed.name, round + 1)
+            self._log.on_event(Warned.of(text, PerformanceWarning))
+        self.close()
+        self._gave_up = True
+        # Its actors have ended, unless they wait for another run.
+        if self._reserved and not self._reserved.again:
+            self._reserved = replace(self._reserved, actors=())
+
+
+def coordinator_of(
+    simulation: Simulation, watch: Watch | None = None, found: SharedState = restarts.NOTHING
+) -> Coordinator:
+    """Prepare an experiment and start its hosts; return the coordinator, which writes no folder.
+
+    The caller closes the hosts with ``coordinator.fleet.close()``.
+
+    Args:
+        simulation: the experiment.
+        watch: called with each event; None to keep events in ``coordinator.log``.
+        found: see ``prepare``.
+    """
+    log = EventLog(watch)
+    with log.warnings_added():
+        return _start_coordinator(prepare(simulation, found=found, try_rule=find_rule_obstacle), log)
+
+
+def _start_coordinator(
+    ready: Prepared,
+    log: EventLog,
+    record: RunRecord | None = None,
+    telemetry: Telemetry | None = None,
+    reserved: Any = None,
+) -> Coordinator:
+    """Start the hosts, time execution forms if the experiment asks for it, and return the coordinator."""
+    if ready.form == "fused" and not is_filled():
+        log.on_event(Waiting("compiling local training for this machine, which takes some 15 seconds, once"))
+    fleet = start_fleet(ready, log, reserved)
+    if fleet.form != ready.setup.form:
+        ready = ready.running_as(fleet.form)
+    try:
+        needed = _memory(ready, fleet)
+        if ready.form == "fastest":
+            ready = _in_fastest_form(ready, fleet, log)
+    except BaseException:
+        fleet.close()
+        raise
+    coordinator = Coordinator(ready, fleet, log, record, *([telemetry] if telemetry else []))
+    if ready.large:
+        give_back()
+    coordinator.tell(_ready(ready, fleet, needed, resumed=record is not None and record.last is not None))
+    return coordinator
+
+
+def start_fleet(ready: Prepared, log: EventLog, reserved: Any = None) -> Any:
+    """Start the hosts of an experiment's clients: this process, or client actors.
+
+    Args:
+        ready: the prepared experiment.
+        log: receives events while waiting for the cluster.
+        reserved: resources for client actors; None to reserve them.
+    """
+    place = ready.simulation.placement
+    if place.actors == 0:
+        return LocalFleet(ready.setup, ready.device)
+    from raysim._actors.ray_worker_group import RayFleet  # imports Ray
+
+    def report_waiting(text: str) -> None:
+        if log.stopping:
+            raise NoHosts("The run was stopped while it waited for client actors.")
+        log.on_event(Waiting(text))
+
+    return RayFleet.start(ready.setup, place, report_waiting, reserved)
+
+
+def _memory(ready: Prepared, fleet: Any) -> int:
+    """Check the memory that a large model on CPUs will take on this machine, and return it; 0 for other runs."""
+    if not ready.large or ready.device != "cpu":
+        return 0
+    return peak_memory.check_peak_memory(
+        ready, sum(fleet.pool.near) if ready.simulation.placement.actors else 0
+    )
+
+
+def _in_fastest_form(ready: Prepared, fleet: Any, log: EventLog) -> Prepared:
+    """Return the experiment in the execution form that trains its first block fastest."""
+    seconds = fleet.choose_form(ready.forms, ready.plan(0))
+    log.on_event(Timed(seconds, fleet.form))
+    return ready.running_as(fleet.form)
+
+
+def _ready(ready: Prepared, fleet: Any, memory: int, resumed: bool) -> Ready:
+    return Ready(
+        ready.shards.number,
+        ready.cohort,
+        ready.P,
+        ready.form,
+        ready.largest_block,
+        int(ready.shards.start_N[-1]),
+        ready.simulation.rounds,
+        computes(ready, fleet.kernels),
+        list(advice(ready, resumed)),
+        memory,
+        on_local_gpu=ready.device == "cuda" and not ready.simulation.placement.actors,
+    )
+
+
+def _close(folder: RunFolder | None, log: EventLog) -> None:
+    if folder:
+        with log.warnings_added():
+            folder.close()

@@ -1,0 +1,6 @@
+"""The folder of a run in progress. ``raysim/_experiment/storage`` has the formats of its files, and reads them.
+
+writer.py            writes a run's folder, from the start of the run to its end
+resuming.py          checks that a run continues with its data and network, and chooses its checkpoint
+checkpoint_timer.py  says when a checkpoint is due by the wall clock
+"""

@@ -1,0 +1,654 @@
+"""Writes a run's folder, from the start of the run to its end. A folder behind a URL has the same files.
+
+experiment.yaml      the experiment with every field, and the versions that ran it
+run.json             the run's status, and digests of its files (see _experiment/storage/manifest.py)
+model.json           names and shapes of the parameters
+data_notes.json      what was done to the data, if their class reports that
+data_outline.json    shapes of the examples, and sizes and names of the clients (see storage/data_outline.py)
+owner.json           the process that writes here (see _experiment/storage/folder_lock.py)
+metrics.jsonl        a line for each evaluated round
+metrics.parquet      the same as a table, at the end
+clients.parquet      results by client, if they are measured; rewritten before each checkpoint
+cohorts.parquet      the clients of each round, if they are recorded; it may run ahead of the last checkpoint
+checkpoints/         see _experiment/storage/checkpoint.py
+figures/             learning curves
+loggers.json         the run's names in loggers (see logged_runs.py)
+study_variant.json   which variant of a study the run is (see _jobs/study/colours.py)
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import io
+import json
+import os
+import shutil
+import tempfile
+import warnings
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
+
+from pyarrow import ArrowException
+
+from raysim import old_names
+from raysim._clients.hardware import hardware_fingerprint
+from raysim._clients.hardware.allocator import give_back
+from raysim._clients.neural_network.buffers_and_frozen_weights import special_types
+from raysim._coordinator.legacy import corrections
+from raysim._coordinator.listeners import heartbeat
+from raysim._coordinator.preparation import preparation_cache
+from raysim._coordinator.run_folder import resuming
+from raysim._core.files.file_systems import StorageError, advice, reason
+from raysim._core.files.folder_names import command
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._core.warning_categories import InfrastructureWarning
+from raysim._experiment.stopping import Ending, written
+from raysim._experiment.storage import checkpoint, file_io, folder_lock, manifest, provenance, reading
+from raysim._experiment.storage.checkpoint import Checkpoint
+from raysim._experiment.storage.data_outline import outline_text
+from raysim._experiment.storage.manifest import (
+    CLIENTS,
+    COHORTS,
+    EXPERIMENT,
+    LAYERS,
+    METRICS,
+    NOTES,
+    OUTLINE,
+    STATUS,
+    CheckpointError,
+    Origin,
+    Row,
+)
+from raysim._experiment.storage.remote_rows import RowFile
+from raysim._report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
+from raysim._report.headline_metric import is_personal
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+    from pandas import DataFrame
+
+    from raysim._coordinator.listeners.events import EventLog
+    from raysim._coordinator.outcome import Tally
+    from raysim._coordinator.prepare import Prepared
+    from raysim._coordinator.worker_group import RunFleet
+    from raysim._experiment.simulation import Simulation
+
+__getattr__ = old_names.names(__name__)
+
+VERSIONS = 20
+"""Versions of a file that run.json lists. A copy of the folder that is made during the run may have an earlier one."""
+
+PART = 1 << 18
+"""Rows of cohorts.parquet that are held in memory at once."""
+
+
+# ---- a new folder ----------------------------------------------------------------------------------------------------
+
+
+def fresh(name: str, root: Path = Path("runs")) -> Path:
+    """Create and return the first folder ``runs/<name>-<n>`` that does not exist."""
+    number = 1
+    while True:
+        path = root / f"{name or 'run'}-{number}"
+        try:
+            path.mkdir(parents=True)
+        except FileExistsError:
+            number += 1
+        except OSError as error:
+            raise _not_created(path, error) from None
+        else:
+            return path
+
+
+def begin(place: Path | str, text: str) -> bool:
+    """Write an experiment into the folder of a new run.
+
+    Returns:
+        False if the folder had an identical experiment.yaml already, such as a copy from another run.
+
+    Raises:
+        ConfigError: the folder holds a run or a user's files, or cannot be written.
+    """
+    text = provenance.with_versions(text)
+    if file_io.is_url(place):
+        remote = file_io.Storage(str(place))
+        try:
+            remote.names()
+        except StorageError:
+            remote.check()  # which reports what the storage refuses
+        folder_lock.require_vacant(place, text)
+        remote.check()
+        remote.write(EXPERIMENT, text)
+        return True
+    path = Path(place)
+    _create(path)
+    folder_lock.require_vacant(path, text)
+    if file_io.text(path, EXPERIMENT) == text:
+        return False
+    try:
+        file_io.write(path / EXPERIMENT, text)
+    except OSError as error:
+        raise ConfigError(f"The run's folder {path} cannot be written: {error}.") from None
+    return True
+
+
+def _create(path: Path) -> None:
+    try:
+        path.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise _not_created(path, error) from None
+
+
+def _not_created(path: Path, error: OSError) -> ConfigError:
+    return ConfigError(f"The run's folder {path} cannot be created: {error}. Choose another with --folder.")
+
+
+# ---- a run in progress -----------------------------------------------------------------------------------------------
+
+
+class RunState(Protocol):
+    """The state of a run that its record reads. The ``Coordinator`` has it, and describes it."""
+
+    simulation: Simulation
+    ready: Prepared
+    fleet: RunFleet
+    log: EventLog
+    server: Server
+    tally: Tally
+    ending: Ending
+    measured: dict[str, float]
+    tables: list[DataFrame]
+    cohorts: list[DataFrame]
+
+
+@runtime_checkable
+class RowsAtUrl(Protocol):
+    """A fleet whose hosts write and read the clients' rows behind a URL. ``RayFleet`` describes the methods."""
+
+    def reaches(self, url: str, token: str) -> bool:
+        """Return whether they can."""
+        ...
+
+    def upload_rows(self, url: str) -> list[RowFile]:
+        """Write them."""
+        ...
+
+    def download_rows(self, files: list[RowFile]) -> bool:
+        """Read them."""
+        ...
+
+
+def checkpoint_facts(run: RunState) -> dict[str, Any]:
+    """Return what every checkpoint says of its run, for ``read_choices`` and ``Coordinator.restore``."""
+    return {
+        "form": run.ready.form,
+        "block": run.ready.block,
+        "device": run.ready.device,
+        "network": run.ready.network_facts(),
+        "tally": dataclasses.asdict(run.tally),
+        "measured": dict(run.measured),  # for a run that turns out to end with this round
+    }
+
+
+class RunRecord(Listener):
+    """The first listener of a run, which knows its last checkpoint. This one writes nothing; ``RunFolder`` does."""
+
+    def __init__(self) -> None:
+        self.last: Checkpoint | None = None
+
+    def begin(self, run: RunState) -> tuple[list[Row], list[DataFrame]]:
+        """Drop everything after the server's round; return the metrics and the results by client up to it."""
+        kept = lambda tables: [t for t in tables if self.last and t["round"].iloc[0] <= run.server.round]
+        run.cohorts = kept(run.cohorts)
+        # A checkpoint without a folder holds the metrics itself.
+        return list(self.last.manifest.get("rows", [])) if self.last else [], kept(run.tables)
+
+    def load_rows(self, run: RunState) -> None:
+        """Give the run's hosts the clients' rows of the last checkpoint; none if there is none."""
+        run.fleet.load_rows(self.last.rows() if self.last else [])
+
+    def update_experiment(self, run: RunState) -> None:
+        """Record the rounds and stop rules of a run that has rounds left."""
+
+    def needs_checkpoint(self, server: Server) -> bool:
+        """Return whether a checkpoint of this server is still to be written."""
+        return False
+
+    def known_end(self, simulation: Simulation) -> tuple[int, str] | None:
+        """Return the last round and the reason if the run was over at the last checkpoint, by the same stop rules."""
+        facts = self.last.manifest if self.last else {}
+        same = (facts.get("rounds"), facts.get("stop")) == (simulation.rounds, written(simulation.stop))
+        return (facts["round"], facts["reason"]) if same and facts.get("reason") else None
+
+
+class RunFolder(RunRecord):
+    """Writes each event of a run to its folder, before the other listeners hear of it.
+
+    Call ``open``, then ``record_origin``, then hand it to the coordinator; call ``close`` at the end. Methods that
+    write raise ``Superseded`` if another process owns the folder, and ``CheckpointError`` if the disk refuses.
+
+    Args:
+        place: the folder's path, which is created if it does not exist, or its URL. For a URL, files are written to a
+            working folder on this machine and uploaded from there.
+        resume: whether to continue the run in the folder.
+    """
+
+    def __init__(self, place: Path | str, resume: bool = False) -> None:
+        super().__init__()
+        self.place, self.resume, self.root = place, resume, file_io.folder(place)
+        self.owner = folder_lock.FolderOwner(place, self.root)
+        self.upload = (
+            file_io.Upload(self.root, self.owner.require) if isinstance(self.root, file_io.Storage) else None
+        )
+        self.path = self.upload.path if self.upload else Path(place)
+        self.running = False  # whether run.json says that the run is running
+        self._origin: Origin  # set by record_origin
+        self._status: dict[str, Any] = {}
+        self._files: dict[str, list[str]] = {}  # digests in run.json
+        self._metrics = manifest.MetricsDigest()
+        self._client_tables = 0  # tables in clients.parquet
+        self._cohort_rows = 0  # rows in cohorts.parquet
+        self._unusable: list[Path] = []  # checkpoints after the one to continue from
+        _create(self.path)
+
+    # ---- beginning and resuming --------------------------------------------------------------------------------------
+
+    def open(self, simulation: Simulation) -> Checkpoint | None:
+        """Take ownership of the folder; return the checkpoint to continue from, or None to begin at round 0.
+
+        Raises:
+            ConfigError: the disk or the storage cannot be written, read or deleted from.
+            CheckpointError: there are checkpoints, but none is usable.
+        """
+        if self.upload:
+            self._download(self.upload.storage)
+        if self.resume:
+            folders = checkpoint.folders(self.root, self.path, rows=not simulation.placement.actors)
+            self.last, self._unusable = resuming.choose_checkpoint(folders, self.path, simulation, self.place)
+            for name, digests in manifest.listed_files(self.path).items():
+                current = manifest.file_digest(file_io.content(self.path, name) or b"")
+                self._files[name] = [current] if current in digests else digests
+        if not self.upload:
+            try:
+                folder_lock.tidy(self.path)
+                self.owner.take()
+            except OSError as error:
+                raise ConfigError(f"The run's folder {self.path} cannot be written: {error}.") from None
+        return self.last
+
+    def _download(self, remote: file_io.Storage) -> None:
+        """Take ownership of a folder behind a URL, and copy its small files into the working folder."""
+        remote.check()
+        try:
+            if remote.local:
+                folder_lock.tidy(Path(remote.root))
+            self.owner.take()
+        except OSError as error:
+            raise ConfigError(f"{remote.url} cannot be written: {error}. {advice(error)}") from None
+        try:
+            for name in (
+                (EXPERIMENT, CLIENTS, COHORTS, STATUS, METRICS, LAYERS, NOTES, OUTLINE)
+                if self.resume
+                else (EXPERIMENT,)
+            ):
+                remote.get(name, self.path / name)
+        except StorageError as error:
+            raise CheckpointError(f"The run at {remote.url} cannot be read: {error}.") from None
+
+    def record_origin(self, ready: Prepared) -> None:
+        """Record the data and the network of a new run, or compare those of a resumed one.
+
+        Raises:
+            ConfigError: the run began with other data or another network.
+        """
+        if not self.resume:
+            digest = lambda: provenance.of_data(ready.setup.dataset, ready.shards)
+            data = preparation_cache.get_or_make("fingerprints", ready.simulation, digest)
+            self._origin = provenance.origin_of(ready.simulation, ready.setup, data=data)
+            return
+        self._origin = resuming.resumed_origin(self.place, self.path, self.last, ready)
+        if self.last:
+            self.last = corrections.upgrade_checkpoint(self.last, ready, self.place)
+
+    def load_rows(self, run: RunState) -> None:
+        """See ``RunRecord``. Actors fetch rows from behind a URL themselves. If these are damaged, go further back."""
+        if self.last and (files := self.last.remote_rows()):
+            if isinstance(run.fleet, RowsAtUrl) and run.fleet.download_rows(files):
+                return
+            try:
+                self.last.rows()
+            except CheckpointError:
+                if not self.upload:
+                    raise
+                folders = checkpoint.folders(self.root, self.path)
+                last, self._unusable = resuming.choose_checkpoint(
+                    folders, self.path, run.simulation, self.place
+                )
+                self.last = last and corrections.upgrade_checkpoint(last, run.ready, self.place)
+        super().load_rows(run)
+
+    def begin(self, run: RunState) -> tuple[list[Row], list[DataFrame]]:
+        """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
+        gpus = hardware_fingerprint.on_gpus(run.fleet.kernels, run.simulation.execution)
+        if self.resume:
+            resuming.warn_of_other_gpus(self.place, self._origin, gpus)
+        else:
+            self._origin["machine"] |= gpus
+        saved = self.last.manifest if self.last else {}
+        rows = manifest.rows_at(manifest.intact_metrics(self.path)[0], saved) if saved else []
+        checkpoint.set_aside(self._unusable, self.upload.storage if self.upload else None)
+        self._unusable, self._metrics = [], manifest.MetricsDigest()
+        with self._guard_write(METRICS) as file:
+            file_io.write(file, "".join(map(self._metrics.add, rows)))
+        tables = reading.read_clients(self.path, saved["round"], saved.get("client_rows", 0)) if saved else []
+        if not saved:
+            self._describe(run.ready)
+        self._client_tables, self._cohort_rows, run.cohorts = len(tables), saved.get("cohort_rows", 0), []
+        self._set_status("running", run)
+        if OUTLINE not in self._files:  # an earlier release began the run
+            self._describe(run.ready)
+        self._truncate_cohorts(run.server.round)
+        return rows, tables
+
+    def begin_again(self) -> None:
+        """Set all checkpoints aside, since the run begins again with longer rows."""
+        self.owner.require()
+        if self.upload:
+            with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
+                checkpoint.set_aside(
+                    checkpoint.folders(self.root, Path(downloads), rows=False), self.upload.storage
+                )
+        checkpoint.set_aside(checkpoint.folders(file_io.folder(self.path), self.path), None)
+        self.last = None
+
+    def _describe(self, ready: Prepared) -> None:
+        """Write what readers of the result need of the network and the data."""
+        shapes = dict(zip(ready.network.names, map(list, ready.network.shapes), strict=True))
+        layers: dict[str, Any] = {"parameters": shapes}
+        if types := special_types(ready.network.parameters.named):
+            layers["integers"] = types  # complex ones too
+        self._write_listed(LAYERS, json.dumps(layers, indent=1).encode())
+        if notes := ready.setup.dataset.notes:
+            self._write_listed(NOTES, json.dumps({"notes": notes}, indent=1, ensure_ascii=False).encode())
+        self._write_listed(
+            OUTLINE, outline_text(ready.setup.dataset, ready.shards, ready.simulation).encode()
+        )
+
+    def _truncate_cohorts(self, last: int) -> None:
+        """Drop the recorded rounds after a checkpoint's. Warn if earlier ones are missing."""
+        file = self.path / COHORTS
+        if not self._cohort_rows and not file.exists():
+            return
+        try:
+            manifest.verify(file, self._files.get(COHORTS, ()))
+            rows, kept = _count_cohort_rows(file, last)
+            if kept < self._cohort_rows:
+                raise manifest.Damaged(f"it has {kept} of {self._cohort_rows} rows")
+        except (manifest.Damaged, OSError, ArrowException) as error:
+            warnings.warn(
+                f"{self.place}/{COHORTS} is not what the run wrote ({error}). The record of the rounds so far is "
+                "lost, unless you restore the file from a copy first.",
+                InfrastructureWarning,
+                stacklevel=2,
+            )
+            file.unlink(missing_ok=True)
+            return
+        if kept < rows:
+            self._rewrite_cohorts([], last)
+
+    def update_experiment(self, run: RunState) -> None:
+        """Write a resumed run's rounds and stop rules into experiment.yaml, so that the file reproduces the run."""
+        stored = file_io.text(self.path, EXPERIMENT) if self.resume else None
+        if stored is not None and (text := provenance.with_end_of(stored, run.simulation)) != stored:
+            self._write(EXPERIMENT, text)
+
+    # ---- events ------------------------------------------------------------------------------------------------------
+
+    def on_event(self, event: Event, run: Any = None) -> None:
+        """Write a row of metrics, a checkpoint, or how the run ended."""
+        if isinstance(event, (Saved, Ended)):
+            heartbeat.run_checks()
+        if isinstance(event, Evaluated):
+            with self._guard_write(METRICS) as file, open(file, "a") as lines:
+                lines.write(self._metrics.add(dict(event.numbers)))
+            if self.upload:
+                self.upload.growing_file(METRICS)
+        elif isinstance(event, RoundDone) and sum(map(len, run.cohorts)) >= PART:
+            self._write_cohorts(run)
+        elif isinstance(event, Saved):
+            self._write_checkpoint(run, event.timed)
+        elif isinstance(event, Ended):
+            with run.log.warnings_added():
+                self._write_clients(run)
+                self._write_cohorts(run)
+                self._set_status(event.status, run, **({"reason": event.reason} if event.reason else {}))
+                self.running = False
+                self._write_metrics_table()
+
+    def on_error(self, error: BaseException, run: Any = None) -> None:
+        """Write into run.json that the run failed or was stopped, if it says that it is running."""
+        interrupted = not isinstance(error, Exception)
+        if not self.running or (interrupted and self.upload):  # a second Ctrl-C must not wait for storage
+            return
+        with contextlib.suppress(OSError, CheckpointError):
+            self._set_status("stopped" if interrupted else "failed", run, error=reason(error))
+
+    def needs_checkpoint(self, server: Server) -> bool:
+        """Return whether a checkpoint of this server is still to be written."""
+        return not (self.last and self.last.manifest["round"] == server.round)
+
+    def _write_checkpoint(self, run: RunState, timed: bool) -> None:
+        self._write_clients(run)  # first, since the checkpoint refers to them
+        self._write_cohorts(run)
+        with self._guard_write(METRICS) as file, contextlib.suppress(FileNotFoundError):
+            file_io.flush(file)
+        facts = checkpoint_facts(run) | {
+            "client_rows": sum(map(len, run.tables)),
+            "cohort_rows": self._cohort_rows,
+            "rounds": run.simulation.rounds,
+            "stop": written(run.simulation.stop),
+            "reason": run.ending.reason,
+            "origin": self._origin,
+            "metrics": self._metrics.lines(),
+            **({"timed": True} if timed else {}),
+        }
+        # Writing copies vectors, on top of the memory that training keeps for its next step.
+        if run.ready.large:
+            give_back()
+        save_rows, keep = run.fleet.save_rows, run.simulation.keep_checkpoints
+        if self.upload:
+            uploaded = self._upload_rows(run, self.upload)
+            last = checkpoint.save(self.path, run.server, save_rows, facts, self.place, uploaded=uploaded)
+            checkpoint.upload(last, self.upload, self.last, keep)
+        else:
+            last = checkpoint.save(
+                self.path, run.server, save_rows, facts, self.place, self.owner.require, keep
+            )
+        self.last = last
+
+    def _upload_rows(self, run: RunState, upload: file_io.Upload) -> list[RowFile]:
+        """Let actors write their rows behind the URL. Return no files if the rows must go through this process."""
+        url, round = upload.storage.url, run.server.round
+        if isinstance(run.fleet, RowsAtUrl) and run.fleet.reaches(url, self.owner.token):
+            with contextlib.suppress(
+                StorageError
+            ):  # on the other way, a refusal leaves the rows on this disk
+                checkpoint.withdraw(upload, round)
+                return run.fleet.upload_rows(f"{url}/{checkpoint.folder_name(round)}")
+        return []
+
+    def _write_clients(self, run: RunState) -> None:
+        if len(run.tables) > self._client_tables:
+            import pandas as pd  # here, because it takes half a second
+
+            buffer = io.BytesIO()
+            pd.concat(run.tables, ignore_index=True).to_parquet(buffer)
+            self._write_listed(CLIENTS, buffer.getvalue())
+            self._client_tables = len(run.tables)
+
+    def _write_cohorts(self, run: RunState) -> None:
+        if run.cohorts:
+            self._rewrite_cohorts(run.cohorts, None)
+            self._cohort_rows, run.cohorts = self._cohort_rows + sum(map(len, run.cohorts)), []
+
+    def _rewrite_cohorts(self, tables: list[DataFrame], last: int | None) -> None:
+        partial = file_io.temporary(self.path / COHORTS)
+        try:
+            with self._guard_write(COHORTS) as file:
+                _extend_cohorts(file, partial, tables, last)
+            self._write_listed(COHORTS, partial)
+        finally:
+            partial.unlink(missing_ok=True)
+
+    def _write_metrics_table(self) -> None:
+        import pandas as pd
+
+        rows, _ = manifest.intact_metrics(self.path)
+        try:
+            storable(pd.DataFrame(rows)).to_parquet(self.path / "metrics.parquet")
+        except (OSError, ArrowException) as error:  # the latter if a probe returns both text and numbers
+            warnings.warn(
+                f"{self.path}/metrics.parquet cannot be written: {error}. metrics.jsonl has the same content.",
+                InfrastructureWarning,
+                stacklevel=2,
+            )
+            return
+        if self.upload:
+            self.upload.file("metrics.parquet", age=file_io.OWNER_TTL)
+
+    def _set_status(self, status: str, run: RunState, **details: Any) -> None:
+        self.running = True
+        self._status = {
+            "status": status,
+            "round": run.server.round,
+            "rounds": run.simulation.rounds,
+            "stop": written(run.simulation.stop),
+            "personal": is_personal(run.simulation),
+            "form": run.ready.form,
+            "block": run.ready.block,
+            "seconds": run.tally.seconds,
+            "client_updates": run.tally.client_updates,
+            "bits_up": run.tally.bits_up,
+            "bits_down": run.tally.bits_down,
+            **details,
+            "origin": self._origin,
+            **({} if status == "running" else {"metrics": self._metrics.lines()}),
+            "raysim": provenance.version("raysim"),
+            "torch": provenance.version("torch"),
+            "pid": os.getpid(),
+        }
+        if self.upload and "metrics" in self._status and METRICS in self.upload.pending:
+            self.upload.file(METRICS, age=file_io.OWNER_TTL)  # first, since run.json counts its lines
+        self._write_status()
+
+    # ---- files -------------------------------------------------------------------------------------------------------
+
+    def _write_status(self) -> None:
+        with self._guard_write(STATUS) as file:
+            file_io.write(file, manifest.status_text(self._status | {"files": self._files}))
+        if self.upload:
+            self.upload.file(STATUS)
+
+    def _write_listed(self, name: str, content: bytes | Path) -> None:
+        """Write a file's digest into run.json, then the file."""
+        if name not in self._files and (old := file_io.content(self.path, name)) is not None:
+            self._files[name] = [manifest.file_digest(old)]  # of an earlier release, which listed no files
+        self._files[name] = [manifest.file_digest(content), *self._files.get(name, [])][:VERSIONS]
+        if self._status:
+            self._write_status()
+        self._write(name, content)
+
+    def _write(self, name: str, content: str | bytes | Path) -> None:
+        with self._guard_write(name) as file:
+            file_io.write(file, content)
+        if self.upload:
+            self.upload.file(name, age=file_io.OWNER_TTL)
+
+    @contextlib.contextmanager
+    def _guard_write(self, name: str) -> Iterator[Path]:
+        """Check that this process owns the folder; yield a file's path. Disk errors become ``CheckpointError``."""
+        try:
+            if not self.upload:  # an upload checks the owner itself
+                self.owner.require()
+            yield self.path / name
+        except OSError as error:
+            raise CheckpointError(
+                f"{self.path / name} could not be written: {error}. {checkpoint.still_intact(self.path)} Free some "
+                f"space, or make the folder writable, then: {command('resume', self.place)}"
+            ) from None
+
+    def withdraw(self) -> None:
+        """Delete what a failed start has written. Behind a URL it remains."""
+        if not self.upload:
+            with contextlib.suppress(OSError, CheckpointError):
+                self.owner.require()
+                folder_lock.withdraw(self.path, experiment=False)
+
+    def close(self) -> None:
+        """Upload pending files, and delete the working folder unless it has files that the storage refused."""
+        if not self.upload:
+            return
+        if not self.owner.lost:
+            with contextlib.suppress(folder_lock.Superseded):
+                self.upload.retry()
+        if self.owner.lost or not self.upload.pending:
+            shutil.rmtree(self.path, ignore_errors=True)
+
+
+# ---- tables ----------------------------------------------------------------------------------------------------------
+
+
+def _extend_cohorts(old: Path, new: Path, tables: Iterable[DataFrame], last: int | None = None) -> None:
+    """Copy cohorts.parquet with further rows, a part at a time: a Parquet file cannot grow.
+
+    Args:
+        old: the file to copy, if it exists.
+        new: the file to write.
+        tables: rows to add.
+        last: the last round to copy; None for all.
+    """
+    import pyarrow as pa
+    from pyarrow import parquet
+
+    added = [pa.Table.from_pandas(t, preserve_index=False).replace_schema_metadata() for t in tables]
+    before = [parquet.read_schema(old)] if old.exists() else []
+    schema = pa.unify_schemas([*before, *(table.schema for table in added)])
+    repeating = [field.name for field in schema if field.type != pa.float32() and field.name != "client"]
+    # Dictionaries of values that hardly repeat would double the time, and the size.
+    with parquet.ParquetWriter(new, schema, compression="zstd", use_dictionary=repeating) as writer:  # type: ignore[arg-type]
+        waiting, rows = [schema.empty_table()], 0  # which lends its columns to tables of earlier releases
+        for table in [*(_row_groups(old, last) if before else []), *added]:
+            waiting, rows = [*waiting, table], rows + len(table)
+            if rows >= PART:
+                writer.write_table(pa.concat_tables(waiting, promote_options="default"))
+                waiting, rows = waiting[:1], 0
+        if rows:
+            writer.write_table(pa.concat_tables(waiting, promote_options="default"))
+
+
+def _row_groups(file: Path, last: int | None) -> Iterator[pa.Table]:
+    from pyarrow import compute, parquet
+
+    with parquet.ParquetFile(file) as rows:
+        for i in range(rows.num_row_groups):
+            part = rows.read_row_group(i)
+            yield part if last is None else part.filter(compute.less_equal(part["round"], last))  # type: ignore[attr-defined]
+
+
+def _count_cohort_rows(file: Path, last: int) -> tuple[int, int]:
+    """Return the number of all rows, and of those up to a round."""
+    from pyarrow import parquet
+
+    with parquet.ParquetFile(file) as rows:
+        parts = rows.iter_batches(columns=["round"])
+        return rows.metadata.num_rows, sum(int((part["round"].to_numpy() <= last).sum()) for part in parts)
+
+
+def storable(table: DataFrame) -> DataFrame:
+    """Return metrics as Parquet takes them: whole numbers that are too large for it, such as bits, become floats."""
+    is_number = lambda value: isinstance(value, (int, float)) and not isinstance(value, bool)
+    large = [name for name in table if table[name].dtype == object and table[name].map(is_number).all()]
+    return table.astype(dict.fromkeys(large, float))

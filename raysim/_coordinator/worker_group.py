@@ -1,0 +1,163 @@
+"""Fleets of hosts: their interface, and the fleet with a single host in this process."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+import numpy as np
+from torch import Tensor
+
+from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
+from raysim._clients.hardware import gpu_memory
+from raysim._clients.hardware.hardware_fingerprint import kernels
+from raysim._clients.round_plan import RoundPlan
+from raysim._clients.rows.gossip_mixing import Mixing
+from raysim._clients.worker import Host, Setup
+from raysim._coordinator.audit.on_worker import Audit, find_fault
+from raysim._exchange.channel.at_server.by_client_kind import by_kind
+from raysim._exchange.channel.at_server.server_training import work_on
+from raysim._exchange.channel.block_reply import answer
+from raysim._exchange.channel.exchange import Exchange, Fleet, Partial
+from raysim._experiment.storage import checkpoint
+
+
+class HostLost(RuntimeError):
+    """Hosts died during an exchange. They have been replaced by new ones without rows."""
+
+
+class NoHosts(HostLost):
+    """Hosts died, and the run cannot wait any longer for others."""
+
+
+class RunFleet(Fleet, Protocol):
+    """A fleet for a whole run, whose clients may keep rows from round to round."""
+
+    keeps_rows: bool
+    """True if clients keep rows that would be lost with a host."""
+
+    @property
+    def kernels(self) -> list[dict[str, str]]:
+        """The kernels that each process uses (see ``_clients/hardware/hardware_fingerprint.py``)."""
+        ...
+
+    def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
+        """Copy rows from clients to others, and return their widths. See ``RowStore.peek`` for ``owners``."""
+        ...
+
+    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+        """Run an audit on one host; see ``audit/on_worker.py``."""
+        ...
+
+    def save_rows(self, folder: Path) -> int:
+        """Write the clients' rows to a checkpoint's folder. Return the number of files."""
+        ...
+
+    def load_rows(self, files: list[Path]) -> None:
+        """Replace the clients' rows by those of a checkpoint; [] removes them."""
+        ...
+
+    def close(self) -> None:
+        """Free the hosts' resources."""
+        ...
+
+
+class LocalFleet:
+    """One host for all clients, in this process.
+
+    Args:
+        setup: the prepared experiment.
+        device: "cpu" or "cuda".
+    """
+
+    keeps_rows = False  # the only host cannot die without this process
+
+    def __init__(self, setup: Setup, device: str = "cpu") -> None:
+        self.host = Host(setup, device)
+        self.setup = setup
+
+    @property
+    def kernels(self) -> list[dict[str, str]]:
+        """See ``RunFleet``."""
+        return [kernels(self.host.device.type)]
+
+    @property
+    def form(self) -> str:
+        """The execution form in use: "loop" if the device cannot stack the network, whatever was planned."""
+        return self.host.form_name
+
+    def exchange(self, exchange: Exchange) -> list[Partial]:
+        """See ``Fleet``."""
+        return by_kind(self._answers, self.setup, exchange)
+
+    def _answers(self, exchange: Exchange) -> list[Partial]:
+        return [answer(self.host.of_kind(exchange.kind), exchange)]
+
+    def mix(self, name: str, mixing: Mixing) -> int:
+        """See ``Fleet``."""
+        return self.host.mix(name, mixing)
+
+    def fetch(self, name: str, ids: np.ndarray) -> Tensor:
+        """See ``Fleet``."""
+        return self.host.rows.pick(name, ids).cpu()
+
+    def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
+        """See ``RunFleet``."""
+        return self.host.rows.put(to_K, self.host.rows.peek(from_K, owners))
+
+    def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
+        """See ``Fleet``."""
+        return pool_scores(
+            self.host.evaluate(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, kind)
+        )
+
+    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
+        """See ``Fleet``."""
+        return EvalResults.from_parts(
+            self.host.scores(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, outputs, kind)
+        )
+
+    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+        """See ``RunFleet``."""
+        return find_fault(self.host, audit, x_P)
+
+    @property
+    def has_gpu(self) -> bool:
+        """Whether ``on_gpu`` may be called."""
+        return self.host.device.type != "cpu"
+
+    def on_gpu(self, *arguments: Any) -> Any:
+        """Do some of the server's work on a host's GPU; see ``_exchange/channel/at_server/server_training.py``."""
+        return work_on(self.host, *arguments)
+
+    def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
+        """Switch to the form that trains the plan's first block fastest; return the seconds of each."""
+        seconds = {form: self.host.time_form(form, plan) for form in forms}
+        self.host.set_form(min(seconds, key=seconds.__getitem__))
+        return seconds
+
+    def save_rows(self, folder: Path) -> int:
+        """See ``RunFleet``."""
+        return checkpoint.save_rows(self.host.rows, folder / "rows-0.safetensors")
+
+    def load_rows(self, files: list[Path]) -> None:
+        """See ``RunFleet``."""
+        checkpoint.load_rows(self.host.rows, files, self.setup.shards.number)
+
+    def close(self) -> None:
+        """See ``RunFleet``. The host lives in this process; the server's state and the stacks leave its GPU."""
+        with contextlib.suppress(RuntimeError):  # a GPU that has failed must not hide the run's own error
+            self.host.server.clear()
+        if self.has_gpu:
+            self.host.release()
+            gpu_memory.empty_cache(collect=False)
+
+
+def pool_scores(parts: list[tuple[float, float | None, int]]) -> tuple[float, float | None]:
+    """Return mean loss and accuracy from (sum of losses, correct predictions, examples) of each chunk, in order."""
+    number = sum(n for _, _, n in parts)
+    loss = float(np.sum([total for total, _, _ in parts])) / number
+    hits = [h for _, h, _ in parts if h is not None]
+    return loss, float(np.sum(hits)) / number if hits else None

@@ -1,0 +1,83 @@
+"""ARFF, the format of Weka and OpenML."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from raysim._core.files.tables.decoding import UNDECODED, UNREADABLE, encoding_of, lines
+from raysim._core.files.tables.dialect import CsvFormat, Record
+from raysim._core.files.tables.sources import Progress
+from raysim._core.files.tables.text_tables import TextTable
+from raysim._core.plugin import DataError
+
+_ATTRIBUTE = re.compile(r"""\s*@attribute\s+('.*?'|".*?"|[^\s{]+)\s*(.*?)\s*""", re.IGNORECASE)
+_PADDED = re.compile(
+    r"""('(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*")|\s*([{,}])\s*"""
+)  # or a quoted value, which stays
+
+
+class ArffFile(TextTable):
+    """An ARFF file, dense or sparse. Nominal attributes are categories, even if their values are numbers.
+
+    Args:
+        file: its path.
+        form: its encoding.
+        progress: receives lines of progress.
+    """
+
+    kind = "ARFF"
+    has_reals = True
+    _unit = "row"
+
+    def __init__(self, file: Path, form: CsvFormat, progress: Progress) -> None:
+        # The reader behind fetch_openml. SciPy's refuses strings, sparse rows and letters outside ASCII.
+        from sklearn.externals import _arff
+
+        self.name = str(file)
+        self.form = replace(form, separator=",", decimal=".", missing_words=form.missing_words or ())
+        try:
+            text = lines(file, encoding_of(file, form.encoding, form.strict, progress), progress)
+            content: Any = _arff.load(map(_plain, text))
+        except (_arff.ArffException, ValueError, *UNREADABLE) as error:
+            raise DataError(f"{file} cannot be read as ARFF: {_reason(error)}. Correct the file.") from None
+        self.categories = {name for name, kind in content["attributes"] if isinstance(kind, list)}
+        header = [name for name, _ in content["attributes"]]
+        self._cells = [header, *([*map(_cell, row)] for row in content["data"])]
+        if any(UNDECODED.search("".join(row)) for row in self._cells):
+            raise DataError(f"{file} is not valid {form.encoding} text. Save it with the encoding UTF-8.")
+        self._find_header(at=0)
+
+    def _all(self) -> Iterator[Record]:
+        return enumerate(self._cells)
+
+
+def _plain(line: str) -> str:
+    """Respell declarations for the reader, which rounds integers.
+
+    It refuses tabs, dates, ranges, comments, and spaces around quoted values.
+    """
+    if line.lstrip().lower().startswith("@relation"):
+        return "@relation table"
+    attribute = _ATTRIBUTE.fullmatch(line)
+    if not attribute:
+        return line.strip()
+    kind = re.sub(r"(?i)^(integer|real|numeric)\b.*", "numeric", attribute[2])
+    kind = re.sub(r"\}\s*%.*", "}", kind)
+    kind = _PADDED.sub(lambda found: found[1] or found[2], kind)
+    kind = re.sub(r"(?i)^(date|string)\b.*", "string", kind)
+    return f"@attribute {attribute[1]} {kind}"
+
+
+def _cell(value: str | float | None) -> str:
+    return repr(value).removesuffix(".0") if isinstance(value, float) else str(value or "")
+
+
+def _reason(error: Exception) -> str:
+    try:
+        return str(error).rstrip(".")[:200]
+    except (TypeError, ValueError):  # the reader cannot format a message about a value with "%"
+        return f"a wrong value in line {getattr(error, 'line', '?')}"

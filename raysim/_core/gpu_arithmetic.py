@@ -1,0 +1,196 @@
+"""GPU arithmetic settings: float32 unless TF32 is requested, and deterministic results.
+
+By default torch computes convolutions and recurrent layers on GPUs in TF32, which keeps 10 of float32's 23 bits, and it
+chooses algorithms whose last bits may differ from call to call. These settings are process-wide, so a host sets them
+while it computes, and then restores what the calling program had set. Hosts on CPUs set nothing.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+import threading
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import torch
+
+from raysim._core.machine import torch_internals
+
+T = TypeVar("T")
+backends: Any = torch.backends  # type checkers do not know all of their attributes
+memory: Any = torch.utils.deterministic
+
+GPUS = ("cuda",)
+"""Types of devices that have these settings."""
+
+PLACES = (
+    *(("generic", "all"), ("cuda", "all"), ("mkldnn", "all")),
+    *(("cuda", "matmul"), ("cuda", "conv"), ("cuda", "rnn"), ("mkldnn", "matmul")),
+)
+"""Locations of torch's float32 precision settings; "none" defers to a more general, earlier one.
+
+In some versions a module hides the public name of the setting for recurrent layers.
+"""
+
+
+@dataclass(frozen=True)
+class Arithmetic:
+    """An experiment's settings for GPU arithmetic.
+
+    Args:
+        tf32: compute matrix products, convolutions and recurrent layers in TF32.
+        deterministic: use deterministic algorithms where torch has them, and warn where it has none.
+    """
+
+    tf32: bool = False
+    deterministic: bool = True
+
+
+@contextmanager
+def gpu_arithmetic(device: torch.device, wanted: Arithmetic) -> Iterator[None]:
+    """Apply an experiment's GPU arithmetic settings within this context.
+
+    Experiments in several threads share the settings: TF32, or algorithms that are not deterministic, are used only
+    while all of them allow it.
+
+    Args:
+        device: the device that will compute.
+        wanted: the experiment's settings.
+    """
+    if device.type not in GPUS:
+        yield
+        return
+    with _lock:
+        if not _wanted:
+            _before.append(_Settings())
+        _wanted.append(wanted)
+        _set_for_all()
+    try:
+        yield
+    finally:
+        with _lock:
+            _wanted.remove(wanted)
+            if _wanted:
+                _set_for_all()
+            else:
+                _before.pop().restore()
+
+
+def with_gpu_arithmetic(method: Callable[..., T]) -> Callable[..., T]:
+    """Run a method within ``gpu_arithmetic(self.device, self.arithmetic)``."""
+
+    @functools.wraps(method)
+    def within(host: Any, *args: Any, **options: Any) -> T:
+        with gpu_arithmetic(host.device, host.arithmetic):
+            return method(host, *args, **options)
+
+    return within
+
+
+class Strictly:
+    """Calls a network with deterministic algorithms demanded, where they are wanted and torch has all that it needs.
+
+    While torch only warns, its fused attention keeps the gradient that adds in any order. If it raises instead, a
+    network with one operation that has no deterministic algorithm could not train. So each network is tried strictly,
+    and trains with torch's warnings if that fails.
+
+    Args:
+        device: the device that computes the network.
+    """
+
+    def __init__(self, device: torch.device) -> None:
+        self.on_gpu = self.possible = device.type in GPUS
+
+    def __call__(self, function: Callable[..., T], *args: Any) -> T:
+        """Return ``function(*args)``, which may be called twice."""
+        if not self.on_gpu:
+            return function(*args)
+        with _lock:  # the mode is process-wide, and another thread's network may not work in it
+            if self.possible and torch.get_deterministic_debug_mode() == 1:
+                torch.set_deterministic_debug_mode(2)
+                try:
+                    return function(*args)
+                except RuntimeError as error:
+                    if "use_deterministic_algorithms" not in str(error):
+                        raise
+                    self.possible = False
+                finally:
+                    torch.set_deterministic_debug_mode(1)
+            return function(*args)
+
+
+_lock = threading.RLock()
+_wanted: list[Arithmetic] = []
+"""The settings requested by each computation in progress."""
+
+
+def _set_for_all() -> None:
+    """Apply the settings that all computations in progress allow."""
+    tf32 = all(wanted.tf32 for wanted in _wanted)
+    deterministic = any(wanted.deterministic for wanted in _wanted)
+    # The new names of these two would leave torch in a state where reading the old ones, as torch.compile does, fails.
+    backends.cuda.matmul.allow_tf32 = tf32
+    backends.cudnn.allow_tf32 = tf32
+    backends.cudnn.benchmark = False  # it chooses algorithms by how fast they happen to be
+    backends.cudnn.deterministic = deterministic
+    torch.set_deterministic_debug_mode(max(int(deterministic), _before[0].debug_mode))  # 1 warns, 2 raises
+    memory.fill_uninitialized_memory = False
+    _set_compiler(deterministic)
+
+
+class _Settings:
+    """The settings of the calling program, read when this is created."""
+
+    def __init__(self) -> None:
+        cudnn = backends.cudnn
+        self.cudnn = cudnn.benchmark, cudnn.deterministic
+        self.debug_mode = torch.get_deterministic_debug_mode()
+        self.fills = memory.fill_uninitialized_memory
+        self.compiler = _set_compiler(None)
+        self.precision = []
+        for place in PLACES:  # in this order, since a setting that defers to another reports that one's value
+            self.precision.append(torch_internals.get_precision(*place))
+            torch_internals.set_precision(*place, "none")
+        _accept_old_names()
+        self.matmul = torch.get_float32_matmul_precision()
+        try:
+            self.tf32 = cudnn.allow_tf32
+        except RuntimeError:  # it is True, which contradicts "none"
+            self.tf32 = True
+
+    def restore(self) -> None:
+        """Restore the settings."""
+        cudnn = backends.cudnn
+        cudnn.benchmark, cudnn.deterministic = self.cudnn
+        torch.set_deterministic_debug_mode(self.debug_mode)
+        memory.fill_uninitialized_memory = self.fills
+        _set_compiler(self.compiler)
+        torch.set_float32_matmul_precision(self.matmul)
+        cudnn.allow_tf32 = self.tf32
+        for place, value in zip(PLACES, self.precision, strict=True):
+            torch_internals.set_precision(*place, value)
+
+
+@functools.cache
+def _accept_old_names() -> None:
+    """Consume torch 2.9's one-time deprecation warning for the older names of these settings."""
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        torch.get_float32_matmul_precision()
+
+
+_before: list[_Settings] = []
+"""The calling program's settings, while there are computations."""
+
+
+def _set_compiler(deterministic: bool | None) -> bool | None:
+    """Let torch.compile choose kernels without timing them; return the previous value, None if it is not loaded."""
+    config = sys.modules.get("torch._inductor.config")
+    before = getattr(config, "deterministic", None)  # not in torch 2.9
+    if before is not None and deterministic is not None:
+        config.deterministic = deterministic  # type: ignore[union-attr]
+    return before

@@ -1,0 +1,140 @@
+"""Import modules by the names that they had in earlier releases."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from importlib import import_module
+from importlib.abc import InspectLoader, MetaPathFinder
+from importlib.machinery import ModuleSpec, PathFinder
+from importlib.util import find_spec, spec_from_loader
+from pkgutil import resolve_name
+from types import ModuleType
+from typing import Any
+
+from raysim import old_names
+from raysim._core.legacy import module_names
+
+_SILENT = ("raysim.cli",)
+"""The command ``raysim`` of an editable install imports this name until the package is installed again."""
+
+
+class OldModules(MetaPathFinder, InspectLoader):
+    """Gives each old name a module that forwards to the new ones.
+
+    It is asked before Python's own finders, because ``git pull`` leaves the old folders behind with their
+    ``__pycache__``, and Python would import these as empty packages.
+    """
+
+    def find_spec(
+        self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        """Return a module's spec if it has moved."""
+        is_ours = sys.modules.get("tuning", self) is sys.modules.get("raysim.tuning")
+        if not fullname.startswith(("raysim.", "tuning.") if is_ours else "raysim."):
+            return None
+        on_disk = PathFinder.find_spec(fullname, path)
+        if (on_disk and on_disk.origin) or not _new_modules(fullname):
+            return None
+        return spec_from_loader(fullname, self, origin=__file__)
+
+    def is_package(self, fullname: str) -> bool:
+        """Return whether the module had submodules."""
+        if any(name.startswith(f"{_full_name(fullname)}.") for name in module_names.SPLIT_MODULES):
+            return True
+        spec = find_spec(_new_modules(fullname)[-1])
+        return (
+            bool(spec and spec.submodule_search_locations)
+            and _full_name(fullname) not in module_names.SPLIT_MODULES
+        )
+
+    def get_source(self, fullname: str) -> str:
+        """Return the program that ``python -m`` runs for an old name."""
+        home = _new_modules(fullname)[-1]
+        return f"import runpy\nrunpy.run_module({home!r}, run_name='__main__', alter_sys=True)"
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Let the module forward its attributes, and warn.
+
+        A package warns only when a name is read from it, since ``python -m`` imports the packages above its program.
+        """
+        forwarder = _Forwarder(module.__name__)
+        vars(module).update(__getattr__=forwarder.attribute, __dir__=forwarder.public_names)
+        if not hasattr(module, "__path__"):
+            forwarder.warn_once()
+
+
+class _Forwarder:
+    """Looks up the attributes of an old module in the modules that have its contents now."""
+
+    def __init__(self, old: str) -> None:
+        self._old = old
+        self._homes = [import_module(name) for name in _new_modules(old)]
+        self._is_silent = old in _SILENT
+        self._renamed: dict[str, str] = {}
+        for word in module_names.SPLIT_MODULES.get(_full_name(old), ()):
+            before, is_rename, now = word.partition("=")
+            if is_rename:
+                self._renamed[before] = now if "." in now else f"{self._homes[-1].__name__}:{now}"
+
+    def warn_once(self) -> None:
+        if not self._is_silent:
+            old_names.warn(self._old, self._homes[-1].__name__, stacklevel=4)
+        self._is_silent = True
+
+    def public_names(self) -> list[str]:
+        listed = (getattr(home, "__all__", vars(home)) for home in self._homes)
+        return sorted({name for names in (*listed, self._renamed) for name in names if name[0] != "_"})
+
+    def attribute(self, name: str) -> Any:
+        if name == "__all__":
+            return self.public_names()
+        if name in self._renamed:
+            self.warn_once()
+            return resolve_name(self._renamed[name])
+        if not name.startswith("__"):
+            submodule = f"{self._old}.{name}"
+            if "__path__" in vars(sys.modules.get(self._old, self)) and _new_modules(submodule):
+                return import_module(submodule)
+            for home in reversed(self._homes):
+                if hasattr(home, name):
+                    self.warn_once()
+                    return getattr(home, name)
+        raise AttributeError(f"module {self._old!r} has no attribute {name!r}")
+
+
+def _full_name(module: str) -> str:
+    return f"raysim.{module}" if module.startswith("tuning.") else module
+
+
+def _new_modules(old: str) -> list[str]:
+    """Return the modules that have the contents of an old one; [] if no release had a module of this name."""
+    old = _full_name(old)
+    new = module_names.current_name(old)
+    if new != old and _exists(new):
+        return [new]
+    if old in module_names.SPLIT_MODULES:
+        return [word for word in module_names.SPLIT_MODULES[old] if "=" not in word]
+    package, _, name = old.rpartition(".")
+    below = (f"{package}.{folder}.{name}" for folder in module_names.SUBFOLDERS.get(package, ()))
+    return [module for module in map(module_names.current_name, below) if _exists(module)][:1]
+
+
+def _exists(module: str) -> bool:
+    """Return whether a module has a file under this name."""
+    package = module.rpartition(".")[0]
+    if package != "raysim" and not _exists(package):
+        return False
+    spec = PathFinder.find_spec(module, getattr(import_module(package), "__path__", []))
+    return bool(spec and spec.origin)
+
+
+def submodule(package: str, name: str) -> ModuleType | None:
+    """Return the module that was once the attribute ``name`` of a package; None if there was none."""
+    old = f"{package}.{name}"
+    return import_module(old) if name.isidentifier() and _new_modules(old) else None
+
+
+def install() -> None:
+    """Start importing modules by their old names."""
+    sys.meta_path.insert(0, OldModules())

@@ -1,0 +1,35 @@
+"""The private names of torch that raysim uses. ``torch._foreach_*`` are in its manual, and not listed."""
+
+from raysim._core.machine.private_names import PrivateNames
+
+_PATHS = {
+    "BatchNorm": "torch.nn.modules.batchnorm:_BatchNorm",
+    "ConvNd": "torch.nn.modules.conv:_ConvNd",
+    "DeviceContext": "torch.utils._device:DeviceContext",
+    "DisableTorchFunction": "torch._C:DisableTorchFunction",
+    "DropoutNd": "torch.nn.modules.dropout:_DropoutNd",
+    "GlooOptions": "torch.distributed:ProcessGroupGloo._Options",
+    "InstanceNorm": "torch.nn.modules.instancenorm:_InstanceNorm",
+    "Norm": "torch.nn.modules.batchnorm:_NormBase",
+    "ShortenTraceback": "torch._dynamo.exc:ShortenTraceback",
+    "TorchDispatchMode": "torch.utils._python_dispatch:TorchDispatchMode",
+    "count_modes": "torch._C:_len_torch_function_stack",
+    "current_mode": "torch.overrides:_get_current_function_mode",
+    "get_cpp_compiler": "torch._inductor.cpp_builder:get_cpp_compiler",
+    "get_precision": "torch._C:_get_fp32_precision_getter",
+    "inject_class": "torch.nn.utils.parametrize:_inject_new_class",
+    "inject_property": "torch.nn.utils.parametrize:_inject_property",
+    "mode_at": "torch._C:_get_function_stack_at",
+    "open_archive": "torch.serialization:_open_zipfile_writer",
+    "pop_mode": "torch._C:_pop_torch_function_stack",
+    "push_mode": "torch._C:_push_on_torch_function_stack",
+    "set_mkldnn": "torch._C:_set_mkldnn_enabled",
+    "set_precision": "torch._C:_set_fp32_precision_setter",
+    "suspend_mode": "torch.overrides:_pop_mode_temporarily",
+    "tree_flatten": "torch.utils._pytree:tree_flatten",
+    "tree_map": "torch.utils._pytree:tree_map",
+    "tree_unflatten": "torch.utils._pytree:tree_unflatten",
+    "weight_norm": "torch:_weight_norm",
+}
+NAMES = PrivateNames("torch", "2.14", _PATHS)
+__getattr__ = NAMES.find

@@ -1,0 +1,319 @@
+"""Calls optimisers. A user's may treat its arguments as in plain PyTorch; raysim's own are called directly.
+
+The engine keeps state in rows that it slices and saves, and its rows end with running statistics. A user's optimiser
+sees neither: it gets the trained columns, and a dictionary to which it may assign.
+
+Shape letters: C clients, P columns of the engine's rows, T trained columns.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.nn import functional as F
+
+from raysim._core.common.nested_tensors import map_leaves, map_tensors
+from raysim._core.optimizer import SHAPES, Coefficient, Optimizer, Rows, StepLoss
+from raysim._core.plugin import ConfigError
+
+NOT_KEPT = (
+    "{optimizer} has state[{name!r}], which cannot be kept here. With Local.keep_state, at a server and in compiled "
+    "steps, init must return every entry as a tensor with a row for each client, of its final shape and type. For a "
+    "counter, return x_CP.new_zeros(len(x_CP), 1)."
+)
+
+
+class FreshState(dict[str, Tensor]):
+    """State that lasts for one local training, and so may hold anything besides its rows.
+
+    Args:
+        rows: the entries that the engine knows.
+        others: by optimiser, its number of clients in the last step and its other entries.
+        owner: names the optimiser inside another one.
+    """
+
+    def __init__(self, rows: Rows, others: dict[str, tuple[int, dict[str, Any]]], owner: str = "") -> None:
+        super().__init__(rows)
+        self.others = others
+        self.owner = owner
+
+
+def is_users(optimizer: Optimizer) -> bool:
+    """Return whether an optimiser's class comes from outside raysim."""
+    return not type(optimizer).__module__.startswith("raysim.")
+
+
+def part_of(state: Rows, rows: Rows, prefix: str = "") -> Rows:
+    """Return some rows of a state with its other entries: those of the inner optimiser with this prefix."""
+    return FreshState(rows, state.others, state.owner + prefix) if isinstance(state, FreshState) else rows
+
+
+def first_clients(state: Rows, number: int) -> Rows:
+    """Return the state of the first clients."""
+    return part_of(state, {name: rows[:number] for name, rows in state.items()})
+
+
+def join_states(by_prefix: dict[str, Rows]) -> Rows:
+    """Return the states of several optimisers as one; ``part_of`` takes it apart."""
+    joined = FreshState({}, {})
+    for prefix, state in by_prefix.items():
+        joined.update({prefix + name: rows for name, rows in state.items()})
+        if isinstance(state, FreshState):
+            joined.others |= {prefix + owner: entries for owner, entries in state.others.items()}
+    return joined if joined.others else dict(joined)
+
+
+def initial_state(optimizer: Optimizer, x_CP: Tensor) -> Rows:
+    """Return ``optimizer.init`` as rows that share no memory."""
+    if not is_users(optimizer):
+        return optimizer.init(x_CP)
+    C, P = x_CP.shape
+    optimizer, T = _without_statistics(optimizer, P)
+    rows = {}
+    others = {}
+    taken = {_memory(x_CP)}
+    with_tensors(optimizer, lambda field: taken.add(_memory(field)) or field)
+    for name, value in optimizer.init(x_CP[:, :T].contiguous()).items():
+        if isinstance(value, Tensor) and value.dim() > 1 and len(value) == 1:
+            value = value.expand(C, *value.shape[1:])
+        if not isinstance(value, Tensor) or value.shape[:1] != (C,):
+            others[name] = map_tensors(Tensor.clone, value)
+        elif T < P and value.shape == (C, T):
+            rows[name] = F.pad(value, (0, P - T))
+        else:
+            rows[name] = (value.clone() if _memory(value) in taken else value).contiguous()
+            taken.add(_memory(rows[name]))
+    return FreshState(rows, {"": (C, others)})
+
+
+def state_to_keep(optimizer: Optimizer, x_CP: Tensor) -> Rows:
+    """As ``initial_state``, for state that lasts from round to round.
+
+    Raises:
+        ConfigError: an entry is no tensor with a row for each client.
+    """
+    state = initial_state(optimizer, x_CP)
+    for _, others in state.others.values() if isinstance(state, FreshState) else ():
+        _refuse_entries(optimizer, others)
+    return dict(state)
+
+
+def state_width(optimizer: Optimizer, x_P: Tensor) -> int:
+    """Return how many numbers an optimiser keeps for one client."""
+    return sum(rows.numel() for rows in initial_state(optimizer, x_P.unsqueeze(0)).values())
+
+
+def call_update(optimizer: Optimizer, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
+    """Call ``optimizer.update``, and leave the result in the rows and in the state."""
+    if not is_users(optimizer):
+        optimizer.update(x_CP, grad_CP, state, lr)
+        return
+    call = _Call(optimizer, x_CP, state)
+    grad_CT = grad_CP if call.x_CT is x_CP else grad_CP[:, : call.T].contiguous()
+    x_CT = call.x_CT
+    before = x_CT.clone() if torch.compiler.is_compiling() else x_CT._version  # the compiler counts no writes
+    new_CT = call.optimizer.update(x_CT, grad_CT, call.entries, lr)
+    # A result is the new weights, unless the step has written them in place.
+    if isinstance(new_CT, Tensor) and new_CT.shape == x_CT.shape:
+        if isinstance(before, Tensor):
+            call.x_CT = torch.where((x_CT == before).all(), new_CT, x_CT)
+        elif x_CT._version == before:
+            call.x_CT = new_CT
+    call.write_back(grad_CT)
+
+
+def update_at_server(optimizer: Optimizer, x_1P: Tensor, grad_1P: Tensor, rows: Rows, lr: float) -> Rows:
+    """As ``call_update``, and return the state. With a single row, it may gain entries or change their shapes."""
+    state = FreshState(rows, {})
+    call_update(optimizer, x_1P, grad_1P, state, lr)
+    _, others = state.others.get("", (1, {}))
+    is_row = lambda value: isinstance(value, Tensor) and value.shape[:1] == (1,)
+    _refuse_entries(optimizer, [name for name, value in others.items() if not is_row(value)])
+    return rows | others
+
+
+def call_step(
+    optimizer: Optimizer, objective: StepLoss, x_CP: Tensor, state: Rows, lr: Coefficient
+) -> Tensor:
+    """Call ``optimizer.step`` likewise, and return its loss, [C]."""
+    if not is_users(optimizer):
+        return optimizer.step(objective, x_CP, state, lr)
+    if type(optimizer).step is Optimizer.step:
+        loss_C, grad_CP = objective.value_and_grad(x_CP)
+        call_update(optimizer, x_CP, grad_CP, state, lr)
+        return loss_C
+    call = _Call(optimizer, x_CP, state)
+    loss_C = call.optimizer.step(_OfTrained(objective, x_CP[:, call.T :]), call.x_CT, call.entries, lr)
+    call.write_back(call.x_CT)
+    return x_CP.new_zeros(len(x_CP)) if loss_C is None else loss_C
+
+
+def with_tensors(optimizer: Any, change: Callable[[Tensor], Tensor]) -> Any:
+    """Return a copy of an optimiser in which the tensors of its fields, and of inner optimisers, are changed."""
+
+    def change_leaf(leaf: Any) -> Any:
+        if isinstance(leaf, Optimizer):
+            return with_tensors(leaf, change)
+        return change(leaf) if isinstance(leaf, Tensor) else leaf
+
+    copied = object.__new__(type(optimizer))
+    for name, value in vars(optimizer).items():
+        vars(copied)[name] = value if name == SHAPES else map_leaves(change_leaf, value)
+    return copied
+
+
+def _without_statistics(optimizer: Optimizer, P: int) -> tuple[Optimizer, int]:
+    """Return an optimiser whose fields have no running statistics, and the trained columns in rows of this length."""
+    shapes = vars(optimizer).get(SHAPES)
+    if shapes is None or not shapes.statistics:
+        return optimizer, P
+    T = sum(shape.numel() for shape in shapes.values())
+    if T + shapes.statistics != P or _encloses_rows(optimizer, P):
+        return optimizer, P
+    cut: list[Tensor] = []
+
+    def cut_row(tensor: Tensor) -> Tensor:
+        if tensor.shape[-1:] != (P,):
+            return tensor
+        cut.append(tensor)
+        return tensor[..., :T]
+
+    narrow = with_tensors(optimizer, cut_row)
+    return narrow if cut else optimizer, T
+
+
+def _encloses_rows(optimizer: Optimizer, P: int) -> bool:
+    """Return whether its code gets whole rows from a closure. These cannot be cut, so it needs whole rows itself."""
+    for function in filter(inspect.isfunction, (*vars(type(optimizer)).values(), *vars(optimizer).values())):
+        for cell in function.__closure__ or ():
+            with contextlib.suppress(ValueError):  # a variable without a value yet
+                if isinstance(cell.cell_contents, Tensor) and cell.cell_contents.shape[-1:] == (P,):
+                    return True
+    return False
+
+
+def _refuse_entries(optimizer: Optimizer, entries: Collection[str]) -> None:
+    if entries:
+        raise ConfigError(NOT_KEPT.format(optimizer=type(optimizer).__name__, name=next(iter(entries))))
+
+
+def _record_search(method: Callable[..., Any]) -> Callable[..., Any]:
+    def search(entries: _Entries, *arguments: Any) -> Any:
+        entries.was_searched = True
+        return method(entries, *arguments)
+
+    return search
+
+
+class _Entries(dict[str, Any]):
+    """A step's state. If the step never asks what is in it, the entries that it adds need not be kept."""
+
+    was_searched = False
+    get = _record_search(dict.get)
+    pop = _record_search(dict.pop)
+    keys = _record_search(dict.keys)
+    setdefault = _record_search(dict.setdefault)
+    __contains__ = _record_search(dict.__contains__)
+    __iter__ = _record_search(dict.__iter__)
+    __len__ = _record_search(dict.__len__)
+    __eq__ = _record_search(dict.__eq__)
+
+    def __missing__(self, name: str) -> Any:
+        self.was_searched = True
+        raise KeyError(name)
+
+
+class _Call:
+    """The arguments of one step of a user's optimiser."""
+
+    def __init__(self, optimizer: Optimizer, x_CP: Tensor, state: Rows) -> None:
+        C, P = x_CP.shape
+        self.optimizer, self.T = _without_statistics(optimizer, P)
+        self._state = state
+        self._place_CT = x_CP
+        self._places = dict(state)
+        self.x_CT = x_CP
+        self.entries: dict[str, Any] = dict(state) if torch.compiler.is_compiling() else _Entries(state)
+        if self.T < P:
+            wide = {name: rows[:, : self.T] for name, rows in state.items() if rows.shape == x_CP.shape}
+            self._place_CT = x_CP[:, : self.T]
+            self._places |= wide
+            self.x_CT = self._place_CT.contiguous()
+            self.entries |= {name: rows.contiguous() for name, rows in wide.items()}
+        if isinstance(state, FreshState):
+            before, others = state.others.get(state.owner, (C, {}))
+            if before > C:  # the last clients have finished
+                others = map_tensors(lambda rows: rows[:C] if rows.shape[:1] == (before,) else rows, others)
+            self.entries |= others
+
+    def write_back(self, reused: Tensor) -> None:
+        """Store what the step has changed or assigned; ``reused`` is memory that the engine will overwrite."""
+        assigned = {}
+        others = {}
+        for name, value in self.entries.items():
+            place = self._places.get(name)
+            if place is not None and value is place:
+                continue
+            if place is None or not _fits(value, place):
+                others[name] = value
+            else:  # it may be another entry, which is about to be overwritten
+                assigned[name] = value.clone() if isinstance(value, Tensor) else value
+        if not isinstance(self._state, FreshState):
+            is_scratch = isinstance(self.entries, _Entries) and not self.entries.was_searched
+            _refuse_entries(self.optimizer, others.keys() & self._places.keys() if is_scratch else others)
+        else:
+            taken = (
+                {_memory(rows) for rows in (reused, self._place_CT, *self._places.values())} if others else ()
+            )
+            others = map_tensors(lambda rows: rows.clone() if _memory(rows) in taken else rows, others)
+            self._state.others[self._state.owner] = len(self.x_CT), others
+        if self.x_CT is not self._place_CT:
+            self._place_CT.copy_(self.x_CT)
+        for name, value in assigned.items():
+            self._places[name][...] = value
+
+
+def _memory(tensor: Tensor) -> int:
+    return tensor.untyped_storage().data_ptr() if tensor.layout == torch.strided else id(tensor)
+
+
+def _fits(value: Any, place: Tensor) -> bool:
+    """Return whether rows can hold a value without losing its shape or its fractions."""
+    if not isinstance(value, (Tensor, int, float)):
+        return False
+    has_shape = not isinstance(value, Tensor) or value.shape in ((), place.shape)
+    is_fraction = value.is_floating_point() if isinstance(value, Tensor) else isinstance(value, float)
+    return has_shape and (place.is_floating_point() or not is_fraction)
+
+
+@dataclass(frozen=True)
+class _OfTrained:
+    """A ``StepLoss`` of the trained columns, whose gradients are new tensors."""
+
+    objective: StepLoss
+    statistics_CS: Tensor
+
+    def _whole(self, x_CT: Tensor) -> Tensor:
+        return torch.cat([x_CT, self.statistics_CS], 1) if self.statistics_CS.shape[1] else x_CT
+
+    def value_and_grad(self, x_CP: Tensor) -> tuple[Tensor, Tensor]:
+        loss_C, grad_CP = self.objective.value_and_grad(self._whole(x_CP))
+        return loss_C.clone(), grad_CP[:, : x_CP.shape[1]].clone()
+
+    def value(self, x_CP: Tensor) -> Tensor:
+        return self.objective.value(self._whole(x_CP))
+
+    def picked(self, index_A: Tensor) -> _OfTrained:
+        return _OfTrained(self.objective.picked(index_A), self.statistics_CS[index_A])
+
+    def key(self, purpose: str) -> Tensor:
+        return self.objective.key(purpose)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.objective, name)

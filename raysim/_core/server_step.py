@@ -1,0 +1,63 @@
+"""The arithmetic of ``Server.step``. ``_clients/hardware/fast_server_step.py`` has faster ways for large models."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import NamedTuple
+
+from torch import Tensor
+
+from raysim._core.machine import large_vectors
+from raysim._core.optimizer import Optimizer
+from raysim._core.optimizer_calls import (
+    is_users,
+    state_to_keep,
+    update_at_server,
+)
+
+RunJobs = Callable[[Iterable[Callable[[], object]]], object]
+"""Does jobs in any order or at the same time, and returns when all are done."""
+
+
+class Stepped(NamedTuple):
+    """The model and the optimiser's state after a step."""
+
+    x_P: Tensor
+    state: Mapping[str, Tensor]
+
+
+class Stepper:
+    """Takes the steps of a server optimiser in the calling thread, on the device of the model."""
+
+    with_layers: Callable[[Optimizer, Tensor], Optimizer] | None = None
+    """Tells an optimiser the layers of the model that it is to step; None outside a run."""
+
+    def step(
+        self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Mapping[str, Tensor], lr: float
+    ) -> Stepped:
+        """Take one step. The arguments keep their values, so that a round can be undone."""
+        x_1P = large_vectors.copy(x_P).unsqueeze(0)
+        rows = state_to_keep(optimizer, x_1P)
+        for name in state.keys() if is_users(optimizer) else rows.keys() & state.keys():
+            rows[name] = large_vectors.copy(state[name]).unsqueeze(0)
+        rows = update_at_server(optimizer, x_1P, large_vectors.copy(grad_P).unsqueeze(0), rows, lr)
+        return Stepped(x_1P[0], {**state, **{name: value[0] for name, value in rows.items()}})
+
+    @contextmanager
+    def in_use(self) -> Iterator[None]:
+        """Take all steps of ``Server.step`` in this thread, within the context."""
+        token = _current.set(self)
+        try:
+            yield
+        finally:
+            _current.reset(token)
+
+
+_current: ContextVar[Stepper] = ContextVar("stepper")
+
+
+def current_stepper() -> Stepper:
+    """Return the stepper that is in use; the plain one outside a run."""
+    return _current.get(None) or Stepper()

@@ -1,0 +1,81 @@
+"""Lets every run begin with the user's parts as they were built, even if a part keeps state in ``self``.
+
+A part keeps what a run has left in it, for the program to read, until its next run begins. Then that is undone, except
+where the program has changed the attribute since.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import weakref
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+from raysim._core.user_code.traversal import PLAIN, own_dict
+from raysim._core.user_code.watched_variables import WatchedVariables
+
+_UNSET = object()
+
+
+class _State(NamedTuple):
+    """An attribute's value, and its saved contents unless other variables share it."""
+
+    value: Any
+    contents: WatchedVariables | None
+
+    def is_in(self, attributes: dict[str, Any], name: str) -> bool:
+        """Return whether the attribute is still like this."""
+        return attributes.get(name, _UNSET) is self.value and not (
+            self.contents and self.contents.has_changed(True)
+        )
+
+
+_CHANGED: dict[int, dict[str, tuple[_State, _State]]] = {}
+"""By the id of a part, each attribute that its last run has changed: before and after that run."""
+
+
+def undo_last_run(parts: Iterable[object]) -> None:
+    """Give parts the attributes that they had before their last run."""
+    for part in parts:
+        attributes = own_dict(part) or {}
+        for name, (before, after) in _CHANGED.pop(id(part), {}).items():
+            if not after.is_in(attributes, name):
+                continue
+            attributes[name] = before.value
+            if before.value is _UNSET:
+                del attributes[name]
+            if before.contents:
+                before.contents.restore()
+
+
+@contextlib.contextmanager
+def note_changes(parts: Iterable[object]) -> Iterator[None]:
+    """Note what a run within the context does to the attributes of parts, for ``undo_last_run``."""
+    watched = [(part, attributes) for part in parts if (attributes := own_dict(part)) is not None]
+    states = [{name: _save(attributes, name) for name in list(attributes)} for _, attributes in watched]
+    try:
+        yield
+    finally:
+        for (part, attributes), before in zip(watched, states, strict=True):
+            pairs = {name: before.get(name, _State(_UNSET, None)) for name in before | attributes}
+            changed = {
+                name: (state, _state_of(attributes.get(name, _UNSET)))
+                for name, state in pairs.items()
+                if not state.is_in(attributes, name)
+            }
+            if changed:
+                _CHANGED.setdefault(id(part), changed)
+                weakref.finalize(part, _CHANGED.pop, id(part), None)
+
+
+def _save(attributes: dict[str, Any], name: str) -> _State:
+    """A list that the program has handed in is the program's, and may collect from all runs."""
+    alone = {name: object()}
+    is_shared = sys.getrefcount(attributes[name]) > sys.getrefcount(alone[name])
+    return _State(attributes[name], None) if is_shared else _state_of(attributes[name])
+
+
+def _state_of(value: Any) -> _State:
+    is_plain = type(value) in PLAIN or value is _UNSET
+    return _State(value, None if is_plain else WatchedVariables(value, with_code=False))

@@ -1,0 +1,23 @@
+"""Messages between clients and server: attacks, clipping, noise, compression, and their length in bits.
+
+Two functions tell what an exchange does: ``Clients.exchange`` on the server, and ``run_block`` for a block of clients.
+
+The server's half:
+    clients.py                a rule's handle on the cohort; async_arrivals.py is that of asynchronous rules
+    at_server/                the server's half of an exchange, below ``Clients``
+    round_ledger.py           the bits and reports of a round; uncounted_cost_warnings.py warns of what escapes it or
+                              the clock
+
+The clients' half:
+    block_reply.py            runs the client function on each block of a host
+    client_uplink.py          applies the transforms in attacks/, privacy/ and compressors/ to the rows
+    message_recorder.py       records the norm and direction of each client's update
+
+Both:
+    exchange.py               the request, the answers, and their sum with the same bits on any number of hosts
+    channel.py                an experiment's transforms and compressor
+    transforms.py             base classes of transforms; sender.py and server_context.py are what they are given
+    named_shapes.py           the shapes of a row's parameters, with their names
+    privacy_read_tracking.py  notices what parts read in a private run
+    encoding.py               compressed messages as fields of bits; sign_abstention.py lets sign compressors send zeros
+"""

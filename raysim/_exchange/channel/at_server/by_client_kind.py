@@ -1,0 +1,198 @@
+"""An exchange with clients of several kinds: one request for each kind, in rows of its own length.
+
+Values [..., P] are cut to the kind's columns. Rows as long as the kind's model return to these columns, and their mean
+is over each column's holders. All other messages are added as if the clients were alike.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.broadcast_table import Table
+from raysim._clients.client_kinds import Kinds
+from raysim._clients.worker import Setup
+from raysim._core.plugin import ConfigError
+from raysim._core.server import Server
+from raysim._exchange.channel.exchange import Exchange, Partial, join_answers, name_of
+from raysim._exchange.channel.round_ledger import sent_bits
+
+
+@dataclass(frozen=True)
+class ForEachKind:
+    """A shared value that has been cut already, since each kind receives it in its own way."""
+
+    values: tuple[Any, ...]
+
+
+class _Answer(NamedTuple):
+    """The answer of one kind, and the places of its clients in the cohort."""
+
+    kind: int
+    places: np.ndarray
+    partial: Partial
+
+
+def by_kind(run: Callable[[Exchange], list[Partial]], setup: Setup, exchange: Exchange) -> list[Partial]:
+    """Return the answers to a request, which ``run`` gives for clients that have the same network."""
+    kinds = setup.kinds
+    if kinds is None or exchange.kind is not None:
+        return run(exchange)
+    plan = exchange.plan
+    kind_C = kinds.kind_N[plan.ids_C]
+    steps_C = plan.steps_C(setup.local, setup.shards.sizes_N[plan.ids_C])
+    by_id_C = np.argsort(plan.ids_C)
+    answers = []
+    for kind in dict.fromkeys(kind_C.tolist()):  # the first clients take the most steps
+        own = plan.only(kind_C == kind, steps_C)
+        values = [cut(value, kinds, kind) for value in exchange.values]
+        request = exchange.with_values(values, plan=own, kind=kind)
+        request = replace(request, statistics_S=_statistics(exchange.statistics_S, kinds, kind))
+        request = replace(request, latest_S=_statistics(exchange.latest_S, kinds, kind))
+        places = by_id_C[plan.ids_C.searchsorted(own.ids_C, sorter=by_id_C)]
+        answers.append(_Answer(kind, places, join_answers(run(request), own.blocks)))
+    return [_together(answers, kinds, exchange)]
+
+
+def with_unheld_weights(kinds: Kinds, ids_C: np.ndarray, before: Server, after: Server) -> Server:
+    """Return the server with the old values of weights that none of these clients holds, whose mean was 0."""
+    held_P = kinds.holders(ids_C) > 0
+    return after if held_P.all() else after.at(torch.where(held_P, after.x_P, before.x_P))
+
+
+def is_model(value: Any, P: int) -> bool:
+    """Return whether a value is a tensor, an array or a table whose rows have this length."""
+    rows = value.rows[0] if isinstance(value, Table) else value
+    return isinstance(rows, (Tensor, np.ndarray)) and rows.shape[-1:] == (P,)
+
+
+def cut(value: Any, kinds: Kinds, kind: int) -> Any:
+    """Return a shared value as a kind receives it."""
+    if isinstance(value, ForEachKind):
+        return value.values[kind]
+    if type(value) in (tuple, list):
+        return type(value)(cut(part, kinds, kind) for part in value)
+    if type(value) in (dict, OrderedDict):
+        return type(value)({key: cut(part, kinds, kind) for key, part in value.items()})
+    if isinstance(value, tuple) and hasattr(value, "_fields"):
+        return type(value)(*cut(tuple(value), kinds, kind))
+    if not is_model(value, kinds.P):
+        return value
+    if isinstance(value, Table):
+        return Table(kinds.cut(value.rows_GP, kind), value.group_N)
+    if isinstance(value, Tensor):
+        return kinds.cut(value, kind)
+    return np.take(value, kinds[kind].columns_K.numpy(), -1)
+
+
+def _statistics(begun_S: Tensor | None, kinds: Kinds, kind: int) -> Tensor | None:
+    number = kinds.checked[kind].statistics
+    if begun_S is None or not number:
+        return None
+    return begun_S[kinds[kind].columns_K[-number:] - kinds.P]  # counted from the end of both
+
+
+def _together(answers: list[_Answer], kinds: Kinds, exchange: Exchange) -> Partial:
+    """Join the answers of all kinds into that of the cohort."""
+    partials = [answer.partial for answer in answers]
+    whole = Partial(
+        keeps=any(partial.keeps for partial in partials),
+        work=replace(partials[0].work, of_kinds={answer.kind: answer.partial.work for answer in answers}),
+        weight=sum(partial.weight for partial in partials),
+        moved=next((partial.moved for partial in partials if partial.moved is not None), None),
+        width_C=_of_clients(answers, [partial.width for partial in partials]),
+    )
+    for name in dict.fromkeys(name for partial in partials for name in partial.reports):
+        whole.reports[name] = _of_clients(answers, [p.reports.get(name, np.float32("nan")) for p in partials])
+    if any(partial.bits_C is not None for partial in partials):
+        whole.bits_C = _of_clients(answers, list(map(sent_bits, partials)))
+    if len({len(partial.parts) for partial in partials}) > 1:
+        raise ConfigError(
+            f"The client function {name_of(exchange.function)} must return as many tensors for every kind of client."
+        )
+    places = range(len(partials[0].parts))
+    if exchange.reduce == "rows":
+        whole.rows = [tuple(_rows(answers, place, kinds, exchange) for place in places)]
+        whole.width = sum(part[0].numel() for part in whole.parts)
+    elif exchange.reduce != "none":
+        root = (exchange.plan.blocks - 1).bit_length(), 0
+        whole.nodes[root] = tuple(_sum(answers, p, kinds, exchange, p == whole.moved) for p in places)
+        whole.width = sum(part.numel() for part in whole.parts)
+    return whole
+
+
+def _of_clients(answers: list[_Answer], values: list[Any]) -> np.ndarray:
+    """Return a value for each client of the cohort, from a number or an array for each kind."""
+    pieces = []
+    for answer, value in zip(answers, values, strict=True):
+        pieces.append(value if np.ndim(value) else np.full(len(answer.places), value))
+    return np.concatenate(pieces)[_order(answers)]
+
+
+def _order(answers: list[_Answer]) -> np.ndarray:
+    return np.argsort(np.concatenate([answer.places for answer in answers]))
+
+
+def _parts(answers: list[_Answer], place: int, kinds: Kinds, exchange: Exchange) -> tuple[list[Tensor], bool]:
+    """Return one part of each kind's answer, and whether these are as long as their models.
+
+    Raises:
+        ConfigError: their shapes differ in another way.
+    """
+    parts = [answer.partial.parts[place] for answer in answers]
+    models = [part.shape[-1] for part in parts] == [len(kinds[answer.kind].columns_K) for answer in answers]
+    shapes = [part.shape[1:] if exchange.reduce == "rows" else part.shape for part in parts]
+    if len({shape[:-1] if models else shape for shape in shapes}) > 1:
+        sent = [f"{list(shape)} from {kinds[a.kind].name}" for a, shape in zip(answers, shapes, strict=True)]
+        raise ConfigError(
+            f"The server cannot combine what {name_of(exchange.function)} returns: {', '.join(sent)}. A message must "
+            "be as long as the client's model, or have one shape for all kinds. To exchange features, give all "
+            "networks the same number of them before the head."
+        )
+    return parts, models
+
+
+def _sum(answers: list[_Answer], place: int, kinds: Kinds, exchange: Exchange, moved: bool) -> Tensor:
+    """Return the sum of one part; ``moved`` if its last columns are changes of running statistics."""
+    parts, models = _parts(answers, place, kinds, exchange)
+    if not models:
+        return functools.reduce(Tensor.add, parts)
+    total = parts[0].new_zeros(*parts[0].shape[:-1], kinds.P)
+    for answer, part in zip(answers, parts, strict=True):
+        total.index_add_(-1, kinds[answer.kind].columns_K, part)
+    ids_C = exchange.plan.ids_C
+    if exchange.reduce == "mean":
+        total *= _over_holders(kinds, ids_C, exchange.plan.weight_C)
+    elif moved and exchange.statistics_S is not None:  # the server divides them by the size of the cohort
+        last = slice(-len(exchange.statistics_S), None)
+        total[..., last] *= _over_holders(kinds, ids_C, np.ones(len(ids_C)))[last]
+    return total
+
+
+def _over_holders(kinds: Kinds, ids_C: np.ndarray, weight_C: np.ndarray) -> Tensor:
+    """Return the factor that gives each column's holders the weight of the whole cohort, [P]."""
+    weight_C = np.abs(weight_C)
+    held_P = kinds.holders(ids_C, weight_C)
+    return torch.where(held_P > 0, float(weight_C.sum()) / held_P, 0.0).float()
+
+
+def _rows(answers: list[_Answer], place: int, kinds: Kinds, exchange: Exchange) -> Tensor:
+    """Return all clients' rows of one part. Measurements have zeros in the columns that a client lacks."""
+    parts, models = _parts(answers, place, kinds, exchange)
+    if models and not exchange.measure:
+        raise ConfigError(
+            f"This rule compares the models or updates of single clients ({name_of(exchange.function)} in "
+            "Clients.rows), but clients have different networks. Use a rule that averages them, or one network."
+        )
+    if models:
+        for g, answer in enumerate(answers):
+            wide = parts[g].new_zeros(*parts[g].shape[:-1], kinds.P)
+            parts[g] = wide.index_copy_(-1, kinds[answer.kind].columns_K, parts[g])
+    return torch.cat(parts)[torch.from_numpy(_order(answers))]

@@ -1,0 +1,295 @@
+"""The downlink of one round: counts and compresses what the server sends."""
+
+from __future__ import annotations
+
+import warnings
+from collections import Counter, OrderedDict
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.broadcast_table import Table
+from raysim._clients.round_plan import RoundPlan
+from raysim._clients.rows.neighbours import SentRows
+from raysim._core import streams
+from raysim._core.server import ServerState
+from raysim._core.warning_categories import UnusedFieldWarning
+from raysim._exchange.channel.at_server.by_client_kind import ForEachKind, cut, is_model
+from raysim._exchange.channel.channel import Channel, Message
+from raysim._exchange.channel.client_uplink import matters
+from raysim._exchange.channel.encoding import FLOAT
+from raysim._exchange.channel.sender import Sender, with_repeat
+from raysim._exchange.channel.transforms import Compressor
+
+
+class Downlink:
+    """The server's messages in one round.
+
+    Args:
+        channel: has the compressor.
+        plan: the cohort.
+        total: number of clients in the experiment.
+        state: the server's state before the round.
+    """
+
+    def __init__(self, channel: Channel, plan: RoundPlan, total: int, state: ServerState) -> None:
+        self.channel, self._number, self._total, self._round = channel, len(plan.ids_C), total, plan.round
+        self.bits = 0
+        """Bits that all clients downloaded."""
+        self.downloaded: Any = 0
+        """Bits that each client of the cohort downloaded: a number, or [C] if they are of several kinds."""
+        self.downloaded_alone = 0
+        """The part of ``downloaded`` that only the cohort downloaded, not all clients of the experiment."""
+        self.copies = dict(state.downlink)
+        """The clients' copies of earlier messages, known to both sides."""
+        self._received: list[tuple[Tensor, Any]] = []  # values that were sent, and as clients received them
+        self._held: list[tuple[Tensor, Tensor]] = []  # the same, of values that the cohort has from before
+        self._as_sent: dict[int, Tensor] = {}  # copies of what the user's rule has sent, by id
+        self._repeats: Counter[str] = Counter()
+        self._shortened = False  # the compressor has seen a row
+        self._in_full = 0  # numbers that each client downloaded past the compressor
+
+    def send(self, name: str, shared: tuple[Any, ...], free: bool) -> tuple[Any, ...]:
+        """Return shared values as clients receive them. Unless ``free``, each counts when it is new or has changed."""
+        return tuple(self._value(f"{name}.{i}", value, free) for i, value in enumerate(shared))
+
+    def alone_for(self, ids: np.ndarray) -> np.ndarray:
+        """Return the bits that each of these clients downloads only if it is in the cohort."""
+        return np.full(len(ids), self.downloaded_alone)
+
+    def hold(self, earlier: Downlink) -> None:
+        """Let the cohort keep what it received earlier in this round, so that it is not sent again."""
+        self._held, self._shortened = earlier._received, earlier._shortened
+
+    @property
+    def values_sent(self) -> list[Tensor]:
+        """The tensors that clients were sent in this round, in order, as the server has them."""
+        return [sent for sent, _ in self._received]
+
+    def settle(self, answered: bool) -> None:
+        """Warn of messages that passed the compressor by; ``answered`` if clients have sent anything."""
+        unused = answered and not self._shortened
+        if self.channel.downlink and (unused or matters(self._in_full, self.channel.P)):
+            warnings.warn(
+                f"Simulation.downlink does not compress {'anything' if unused else 'all'} that this rule sends. It "
+                "acts on tensors [..., parameters] that are passed to a client function, and not on shorter ones, "
+                "arrays, a Table, a Message or the variables of a closure. Pass such tensors, or leave downlink out.",
+                UnusedFieldWarning,
+                stacklevel=2,
+            )
+
+    def _value(self, name: str, value: Any, free: bool) -> Any:
+        """A shared value, with the values inside tuples, lists and dictionaries."""
+        if type(value) in (tuple, list):
+            return type(value)(self._value(f"{name}.{i}", part, free) for i, part in enumerate(value))
+        if type(value) in (dict, OrderedDict, ServerState):
+            parts = {key: self._value(f"{name}.{key}", part, free) for key, part in value.items()}
+            return OrderedDict(parts) if isinstance(value, OrderedDict) else parts
+        if isinstance(value, tuple) and hasattr(value, "_fields"):  # a named tuple
+            return type(value)(*self._value(name, tuple(value), free))
+        if isinstance(value, np.ndarray) and value.ndim and not free:
+            self._count_in_full(value.size)
+        return self._down(name, value, free)
+
+    def _down(self, name: str, value: Any, free: bool) -> Any:
+        tensor: Any = value.value if isinstance(value, Message) else value
+        is_message = isinstance(tensor, Table) or (isinstance(tensor, Tensor) and tensor.dim())
+        tensor = tensor.rows if isinstance(tensor, Table) else tensor
+        if free or not is_message or isinstance(value, SentRows):
+            return value.value if isinstance(value, Message) else value
+        table = value if isinstance(value, Table) else None
+        self._forget_if_changed(tensor)
+        for sent, received in self._received:
+            if sent is tensor:
+                return self._as_table(table, received) if table else received
+        received, compressor = tensor, self.channel.downlink
+        if held := [had for sent, had in self._held if self._is_same(sent, value)]:
+            received = held[0]
+        elif isinstance(value, Message):
+            self._to_all(value.bits)
+        elif (
+            table
+            and compressor
+            and table.group_N is self.channel.group_N
+            and tensor.shape[1:] == (self.channel.P,)
+        ):
+            received = self._groups_received(name, tensor, compressor)
+        elif table:
+            self._count_in_full(tensor[0].numel())
+        elif compressor is not None and tensor.shape[-1] == self.channel.P and tensor.numel():
+            received = self._rows_received(name, tensor, compressor)
+        else:
+            self._count_in_full(tensor.numel())
+        self._received.append((tensor, received))
+        return self._as_table(table, received) if table else received
+
+    def _forget_if_changed(self, tensor: Any) -> None:
+        """Let a tensor count as new if the user's rule has changed it since it was sent."""
+        if not self.channel.own_rule or not isinstance(tensor, Tensor):
+            return
+        if not is_equal(self._as_sent.get(id(tensor)), tensor):
+            self._received = [pair for pair in self._received if pair[0] is not tensor]
+            self._as_sent[id(tensor)] = tensor.detach().clone()
+
+    def _is_same(self, held: Tensor, value: Any) -> bool:
+        """The user's rule has a copy of the model that candidates have received."""
+        return is_equal(held, value) if self.channel.own_rule else held is value
+
+    def _as_table(self, table: Table, received: Tensor) -> Table:
+        compressed = table.group_N is self.channel.group_N and received is not table.rows
+        return Table(received, table.group_N) if compressed else table
+
+    def _groups_received(self, name: str, rows_GP: Tensor, compressor: Compressor) -> Tensor:
+        """Each group's row as its clients receive it: all of them, as from a single server. The longest is timed."""
+        trained, received_GP = self.channel.P - self.channel.statistics, rows_GP.clone()
+        bits_G = np.zeros(len(rows_GP), np.int64)
+        for g, row_P in enumerate(rows_GP):
+            received_GP[g, :trained], bits_G[g] = self._send_difference(
+                f"{name}:{g}", row_P[:trained], compressor
+            )
+        self._shortened = True
+        self.downloaded += int(bits_G.max())
+        self.bits += int(bits_G @ self.channel.sizes_G)
+        self.to_cohort(FLOAT * self.channel.statistics)
+        return received_GP
+
+    def _rows_received(self, name: str, rows: Tensor, compressor: Compressor) -> Tensor:
+        """Rows [..., P] as clients receive them. Each is a message, with its running statistics in full."""
+        if rows.dim() > 1:
+            return torch.stack(
+                [self._rows_received(f"{name}:{e}", r, compressor) for e, r in enumerate(rows)]
+            )
+        self._shortened, trained = True, self.channel.P - self.channel.statistics
+        received_P, bits = self._send_difference(name, rows[:trained], compressor)
+        self._to_all(bits)
+        if not self.channel.statistics:
+            return received_P
+        self.to_cohort(FLOAT * self.channel.statistics)
+        return torch.cat([received_P, rows[trained:]])
+
+    def _count_in_full(self, numbers: int) -> None:
+        """Count numbers that each client of the cohort downloads in full."""
+        self._in_full += numbers
+        self.to_cohort(FLOAT * numbers)
+
+    def to_cohort(self, bits: int) -> None:
+        """Count bits that each client of the cohort downloads."""
+        self.downloaded_alone += bits
+        self.downloaded, self.bits = self.downloaded + bits, self.bits + bits * self._number
+
+    def _to_all(self, bits: int) -> None:
+        """Count bits that every client of the experiment downloads."""
+        self.downloaded, self.bits = self.downloaded + bits, self.bits + bits * self._total
+
+    def _send_difference(self, name: str, value_P: Tensor, compressor: Compressor) -> tuple[Tensor, int]:
+        """The copy v̂ that clients have of a value v, updated by a compressed difference: v̂ <- v̂ + C(v - v̂).
+
+        The first time v is sent in full. Every client receives every message, or its copy would fall behind.
+
+        Returns:
+            The copy, and the bits of the message.
+        """
+        copy_P = self.copies.get(f"{name}.copy")
+        if copy_P is None:
+            self.copies[f"{name}.copy"] = value_P.clone()  # the rule may go on to change its own in place
+            return value_P, FLOAT * len(value_P)
+        fetched: dict[str, Tensor] = {}
+
+        def memory(inner: str, fill_P: Tensor) -> Tensor:
+            at = f"{name}.{inner}"
+            if at not in fetched:
+                kept = self.copies.get(at)
+                fetched[at] = (fill_P if kept is None else kept).clone().reshape(1, -1)
+            return fetched[at]
+
+        key_1 = streams.key(
+            self.channel.seed, self._round, with_repeat(f"downlink.{name}", self._repeats[name])
+        ).reshape(1)
+        self._repeats[name] += 1
+        sender = Sender(
+            np.array([-1]),
+            key_1,
+            memory,
+            self.channel.trained_shapes,
+            (self._total, self.channel.seed),
+            round=self._round,
+        )
+        sent_1P, bits = compressor.apply((value_P - copy_P).unsqueeze(0), sender)
+        bits = FLOAT * len(value_P) if bits is None else bits
+        self.copies |= {at: rows[0] for at, rows in fetched.items()}
+        self.copies[f"{name}.copy"] = copy_P + sent_1P[0]
+        return self.copies[f"{name}.copy"], int(bits)
+
+
+def is_equal(a: Any, b: Any) -> bool:
+    """Return whether both values are tensors with the same numbers."""
+    if not isinstance(a, Tensor) or not isinstance(b, Tensor) or a.layout != torch.strided:
+        return False
+    is_alike = (a.shape, a.dtype, a.device, a.layout) == (b.shape, b.dtype, b.device, b.layout)
+    return is_alike and (a is b or torch.equal(a, b) or torch.allclose(a, b, 0, 0, equal_nan=True))
+
+
+def leaves(value: Any) -> Iterator[Any]:
+    """Yield the values inside the tuples, lists and dictionaries that ``Downlink.send`` opens."""
+    if type(value) in (dict, OrderedDict, ServerState):
+        value = list(value.values())
+    if type(value) in (tuple, list) or (isinstance(value, tuple) and hasattr(value, "_fields")):
+        for part in value:
+            yield from leaves(part)
+    else:
+        yield value
+
+
+class KindDownlink(Downlink):
+    """Counts and compresses rows [..., P] once for each kind. Arguments as for ``Downlink``."""
+
+    def __init__(self, channel: Channel, plan: RoundPlan, total: int, state: ServerState) -> None:
+        super().__init__(channel, plan, total, state)
+        assert channel.kinds is not None
+        self._kinds = channel.kinds
+        self._plan = plan
+        self._kind_C = self._kinds.kind_N[plan.ids_C]
+        self._alone_G = np.zeros(len(self._kinds), np.int64)
+
+    def alone_for(self, ids: np.ndarray) -> np.ndarray:
+        """See ``Downlink``."""
+        return super().alone_for(ids) + self._alone_G[self._kinds.kind_N[ids]]
+
+    def _value(self, name: str, value: Any, free: bool) -> Any:
+        if free or not is_model(value, self._kinds.P):
+            return super()._value(name, value, free)
+        rows: Any = value.rows if isinstance(value, Table) else value
+        self._forget_if_changed(rows)
+        earlier = [received for sent, received in self._received if sent is rows]
+        earlier += [received for sent, received in self._held if self._is_same(sent, rows)]
+        if earlier:
+            received = earlier[0]
+        else:
+            received = ForEachKind(
+                tuple(self._send_to_kind(name, value, kind) for kind in range(len(self._kinds)))
+            )
+        self._received.append((rows, received))
+        return received if self.channel.downlink and not isinstance(value, Table) else value
+
+    def _send_to_kind(self, name: str, value: Any, kind: int) -> Any:
+        """Send a kind its columns, as a server of only these clients would."""
+        network = self._kinds.checked[kind]
+        own_C = self._kind_C == kind
+        channel = replace(
+            self.channel, shapes=network.shapes, statistics=network.statistics, names=network.names
+        )
+        plan = replace(self._plan, ids_C=self._plan.ids_C[own_C])
+        link = Downlink(channel, plan, int(self._kinds.clients_G[kind]), ServerState())
+        link.copies = self.copies
+        link._repeats = self._repeats
+        received = link._value(f"{name}.kind {kind}", cut(value, self._kinds, kind), free=False)
+        self.bits += link.bits
+        self.downloaded = self.downloaded + own_C * link.downloaded
+        self._alone_G[kind] += link.downloaded_alone
+        self._shortened |= link._shortened
+        self._in_full += link._in_full
+        return received

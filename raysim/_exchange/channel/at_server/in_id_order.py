@@ -1,0 +1,71 @@
+"""Shows a user's rule its clients by increasing id, as the matrices of ``mix`` and ``neighbours`` number them.
+
+The engine orders a cohort by the clients' work. A rule that gossips would have both orders before it, and could give
+one client the weight of another.
+"""
+
+from __future__ import annotations
+
+import functools
+from typing import Any
+
+import numpy as np
+
+from raysim._core.user_code import traversal
+from raysim._core.user_code.bytecode import use_of
+from raysim._exchange.channel.clients import Clients
+
+
+def names_mixing(rule: object) -> bool:
+    """Return whether the user's code in a rule names ``mix`` or ``neighbours``."""
+    objects = (value for _, value in traversal.walk(type(rule), traversal.parts_of, most=20_000))
+    uses = (use_of(function.__code__) for function in objects if traversal.is_own_function(function))
+    return any({"mix", "neighbours"} & (use.names | use.strings) for use in uses)
+
+
+class InIdOrder:
+    """A round's ``Clients``, with everything that has an entry for each client sorted by id."""
+
+    def __init__(self, clients: Clients) -> None:
+        vars(self)["_clients"] = clients
+
+    @functools.cached_property
+    def _order_C(self) -> np.ndarray:
+        return np.argsort(self._clients.ids)
+
+    @functools.cached_property
+    def _back_C(self) -> np.ndarray:
+        return np.argsort(self._order_C)
+
+    @property
+    def __class__(self) -> type:  # type: ignore[override]
+        return Clients
+
+    def __getattr__(self, name: str) -> Any:
+        value = getattr(self._clients, name)
+        if name in ("ids", "weights", "bits_C", "sent_bits_C"):
+            return value[self._order_C]
+        if name == "reports":
+            return {key: value_C[self._order_C] for key, value_C in value.items()}
+        return value
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        setattr(self._clients, name, value)
+
+    def rows(self, *arguments: Any, **named: Any) -> Any:
+        """See ``Clients.rows``."""
+        rows = self._clients.rows(*arguments, **named)
+        return tuple(part[self._order_C] for part in rows) if isinstance(rows, tuple) else rows[self._order_C]
+
+    def weighted(self, *arguments: Any, weight_C: np.ndarray, **named: Any) -> Any:
+        """See ``Clients.weighted``."""
+        return self._clients.weighted(*arguments, weight_C=weight_C[self._back_C], **named)
+
+    def best(self, *arguments: Any, groups: np.ndarray | None = None) -> Any:
+        """See ``Clients.best``."""
+        return self._clients.best(*arguments, groups=None if groups is None else groups[self._back_C])
+
+
+def as_rule_sees(clients: Any, by_id: bool) -> Any:
+    """Return the argument of a rule's ``round``. The arrivals of an asynchronous rule keep their order."""
+    return InIdOrder(clients) if by_id and isinstance(clients, Clients) else clients

@@ -1,0 +1,217 @@
+"""The server's side of the uplink in one round; ``client_uplink.py`` is the clients' side."""
+
+from __future__ import annotations
+
+import functools
+import itertools
+from collections import ChainMap
+from collections.abc import Callable
+from dataclasses import replace
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.round_plan import RoundPlan
+from raysim._core import streams
+from raysim._core.common.norms import SHORT, UNIT
+from raysim._core.machine.portable_kernels import square_root
+from raysim._core.plugin import ConfigError
+from raysim._core.server import ServerState
+from raysim._core.traits import trait
+from raysim._exchange.channel.at_server.downlink import Downlink
+from raysim._exchange.channel.channel import Channel
+from raysim._exchange.channel.client_uplink import warn_of_untouched
+from raysim._exchange.channel.encoding import FLOAT
+from raysim._exchange.channel.exchange import Partial, Stage
+from raysim._exchange.channel.privacy_read_tracking import EPSILON, WatchedReports, broken_by
+from raysim._exchange.channel.round_ledger import Ledger
+from raysim._exchange.channel.sender import hostile_ids
+from raysim._exchange.channel.server_context import ServerContext
+from raysim._exchange.channel.sign_abstention import with_abstention
+from raysim._exchange.channel.sparse_mean import OverSenders
+from raysim._exchange.channel.transforms import Attack, Compressor, Transform
+
+Watch = Callable[[np.ndarray, float], tuple[Tensor, ...]]
+"""(weight_C, squares) -> weighted means of the parts that clients are about to send; see ``sending.honest_rows``."""
+
+
+class Uplink:
+    """Announces transforms to the clients, and lets them act on what the server receives.
+
+    Args:
+        channel: has the transforms.
+        plan: the cohort.
+        total: number of clients in the experiment.
+        state: the server's state before the round.
+        ledger: has the clients' reports, and takes the transforms' metrics.
+        late_C: clients that began the round, but are not counted.
+    """
+
+    def __init__(
+        self,
+        channel: Channel,
+        plan: RoundPlan,
+        total: int,
+        state: ServerState,
+        ledger: Ledger,
+        late_C: np.ndarray,
+    ) -> None:
+        self.channel, self.ids_C, self.total = channel, plan.ids_C, total
+        self._plan = plan
+        self.used = False
+        """True once clients have been asked to send something."""
+        self._rows, self._numbers, self._equal, self._keeps = 0, 0, True, False
+        self._over_senders: OverSenders | None = None  # of the exchange that was announced last
+        self._contexts = [
+            ServerContext(
+                round=plan.round,
+                number=len(plan.ids_C),
+                total=total,
+                state=dict(state.uplink.get(i, {})),
+                reports=_reports_for(channel.uplink, i, ledger),
+                note=ledger.note,
+                key=streams.key(channel.seed, plan.round, "uplink", i),
+                ids_C=plan.ids_C,
+                uniform=plan.uniform,
+                expected=plan.expected,
+                late_C=late_C,
+                withdraw=functools.partial(ledger.withdraw, (EPSILON,)),
+            )
+            for i in range(len(channel.uplink))
+        ]
+
+    @property
+    def state(self) -> dict[int, dict[str, Tensor]]:
+        """What the transforms keep at the server, by their position."""
+        return {i: context.state for i, context in enumerate(self._contexts) if context.state}
+
+    def announce(self, last: Compressor | None, downlink: Downlink, watched: Watch) -> tuple[Stage, ...]:
+        """Return the transforms of an exchange's rows, with the values that clients need for them.
+
+        Args:
+            last: the rule's own compressor, after the experiment's transforms.
+            downlink: counts the values.
+            watched: for attacks that observe the honest clients, which costs no bits.
+        """
+        stages, self.used = [], True
+        self._over_senders = last if isinstance(last, OverSenders) else None
+        if last is not None:
+            check_order((*self.channel.uplink, last))
+        for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
+            if self._is_idle(transform):
+                stages.append(Stage(transform, {}))
+                continue
+            told = transform.told(context)
+            downlink.to_cohort(FLOAT * sum(value.numel() for value in told.values()))
+            stages.append(
+                Stage(with_abstention(transform), told | self._honest_statistics(transform, watched))
+            )
+        return (*stages, *([] if last is None else [Stage(last, self._honest_statistics(last, watched))]))
+
+    def _is_idle(self, transform: Transform) -> bool:
+        """Return whether this is an attack outside its rounds."""
+        return isinstance(transform, Attack) and not self._plan.any_began(trait(transform, "active_rounds"))
+
+    @property
+    def idle(self) -> bool:
+        """True if all transforms are attacks outside their rounds. Sums then round as in an honest run."""
+        return all(map(self._is_idle, self.channel.uplink))
+
+    def _honest_statistics(self, transform: Transform, watched: Watch) -> dict[str, Tensor]:
+        """Return the statistics of honest rows that a transform watches, by part; zeros if no client is honest.
+
+        "count" holds the number of honest clients in the cohort, and of all clients in it.
+        """
+        if not transform.watches:
+            return {}
+        hostile = hostile_ids(transform.hostile, self.total, self.channel.seed)  # type: ignore[attr-defined]
+        honest_C = ~np.isin(self.ids_C, hostile)
+        if honest_C.all():
+            return {}  # no client would use it
+        seen = {"count": torch.tensor([int(honest_C.sum()), len(honest_C)])}
+        if {"mean", "std"} & set(transform.watches):
+            squares, weight_C = float("std" in transform.watches), honest_C / max(1, honest_C.sum())
+            parts = watched(weight_C, squares)
+            half = len(parts) // 2 if squares else len(parts)
+            for p, mean in enumerate(parts[:half]):
+                seen[f"{p}.mean"] = mean
+                if squares:
+                    square, most = parts[half + p], float(parts[half + p].max())
+                    factor = UNIT if most < SHORT**2 else 1 / UNIT if most == np.inf else 1.0
+                    if factor != 1:  # the squares vanished or overflowed
+                        square = watched(weight_C, factor)[half + p]
+                    seen[f"{p}.std"] = square_root((square - (mean * factor).square()).clamp_(min=0)) / factor
+        if "row" in transform.watches:
+            first = np.where(honest_C, self.ids_C, np.iinfo(np.int64).max).argmin()
+            parts = watched((np.arange(len(honest_C)) == first) & honest_C, False)
+            seen |= {f"{p}.row": row for p, row in enumerate(parts)}
+        return seen
+
+    def count(self, answer: Partial, sends: bool) -> None:
+        """Note how much each client sent through the transforms, and whether clients keep rows."""
+        self._keeps |= answer.keeps
+        if sends and answer.bits_C is not None:
+            width = answer.width // 2 if self._over_senders else answer.width  # marks are not sent
+            self._rows += width // self.channel.P if self.channel.P else 0
+            self._numbers += width
+
+    def receive_sums(
+        self, parts: tuple[Tensor, ...], weight_C: np.ndarray, equal: bool
+    ) -> tuple[Tensor, ...]:
+        """Apply the transforms' server side to weighted sums. ``equal``: clients weigh the same in any cohort."""
+        if self._contexts:
+            self._equal &= equal and bool((weight_C == weight_C[0]).all())
+        if self._over_senders:
+            parts = (self._over_senders.mean(parts[0], parts[1], self.channel.trained_shapes),)
+        for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
+            covered, share = lambda p: p.shape == (self.channel.P,), float(np.abs(weight_C).max())
+            parts = tuple(transform.received(p, share, context) if covered(p) else p for p in parts)
+        return parts
+
+    def settle(self, cohort_shows: bool) -> None:
+        """Let the transforms end the round, and warn of messages that passed them by."""
+        if self._numbers and not self._rows:
+            warn_of_untouched(self.channel.uplink, "shorter rows that this rule sends")
+        equal = self._equal and not cohort_shows
+        for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
+            transform.settle(replace(context, rows=self._rows, equal=equal, keeps=self._keeps))
+
+    def follow(self, tried: Uplink) -> None:
+        """Take over how many rows each client sent before the round was skipped."""
+        self._rows = tried._rows
+
+    def settle_skipped(self) -> None:
+        """Let the transforms end a round in which no client is counted."""
+        for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
+            transform.settle_skipped(replace(context, rows=self._rows))
+
+
+def _reports_for(transforms: tuple[Transform, ...], place: int, ledger: Ledger) -> WatchedReports:
+    """Return the reports as a transform reads them. Only its own keep ε, and only if no mechanism follows it."""
+    its_own = ledger.stage_reports[place]
+
+    def notice(name: str) -> None:
+        reason = f"{type(transforms[place]).__name__} reads the clients' report '{name}', which has no noise"
+        if name not in its_own:
+            ledger.withdraw(broken_by(name), reason)
+        elif any(later.covers for later in transforms[place + 1 :]):
+            ledger.withdraw((EPSILON,), f"{reason}. To adapt the norm, give the mechanism clip=AdaptiveClip")
+
+    return WatchedReports(ChainMap(its_own, ledger.reports), notice)
+
+
+def check_order(transforms: tuple[Transform, ...]) -> None:
+    """Refuse transforms that come after one that must be the last."""
+    for transform, after in itertools.pairwise(transforms):
+        if isinstance(transform, Compressor) and after.fills:
+            raise ConfigError(
+                f"In Simulation.uplink {type(after).__name__} comes after {type(transform).__name__}, and would "
+                "change a compressed message. Put attacks first, then privacy, then compressors."
+            )
+        if transform.last:
+            raise ConfigError(
+                f"{type(transform).__name__} must be the last to change rows, but {type(after).__name__} comes after "
+                "it: the server's noise is only enough for rows as short as clipping leaves them. Put it before, or "
+                "let the clients add the noise (at='client', with Clip)."
+            )

@@ -1,0 +1,163 @@
+"""The clients' side of the uplink: attacks, clipping, noise and compressors change the rows that a block sends."""
+
+from __future__ import annotations
+
+import functools
+import warnings
+from collections.abc import Callable
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from raysim._clients.broadcast_table import Table
+from raysim._clients.cohort import Cohort
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import UnusedFieldWarning
+from raysim._exchange.channel.encoding import FLOAT
+from raysim._exchange.channel.exchange import Exchange, name_of, parts_of
+from raysim._exchange.channel.named_shapes import NamedShapes
+from raysim._exchange.channel.round_ledger import OF_STAGE
+from raysim._exchange.channel.sender import Sender
+from raysim._exchange.channel.sparse_mean import OverSenders
+from raysim._exchange.channel.transforms import Transform
+
+Known = list[dict[str, Tensor]]
+"""The values that the server has announced for each transform."""
+
+
+def send(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> tuple[tuple[Tensor, ...], Tensor]:
+    """Return parts as the server receives them, and the bits that each client sends, [C].
+
+    Every row as long as the model goes through the transforms. Shorter ones are sent as they are.
+    """
+    known, sent = [stage.known for stage in exchange.uplink], list[Tensor]()
+    for part in parts:
+        sent.append(_copy_if_shared(cohort, part.to(cohort.device), (*exchange.values, *sent)))
+    bits_C, untouched = torch.zeros(len(cohort), dtype=torch.float64, device=cohort.device), 0
+    for p, part in enumerate(sent):
+        bits: Tensor | float = FLOAT * part[0].numel()
+        if part.shape[1:] == (cohort.P,):
+            sent[p], bits = _parameters_sent(cohort, exchange, str(p), part, known)
+        else:
+            _refuse_unprotected(exchange, part)
+            if part.shape[-1] == cohort.P:
+                sent[p], bits = _several_sent(cohort, exchange, p, part, known)
+            else:
+                untouched += part[0].numel()
+        bits_C += bits
+    if matters(untouched, cohort.P):
+        what = f"{untouched} numbers that {name_of(exchange.function)} returns"
+        warn_of_untouched(tuple(stage.transform for stage in exchange.uplink), what)
+    if over_senders(exchange):
+        sent.append(OverSenders.marks(sent, cohort.P))
+    return tuple(sent), bits_C
+
+
+def over_senders(exchange: Exchange) -> OverSenders | None:
+    """Return the rule's own compressor if it asks for a mean over senders."""
+    last = exchange.uplink[-1].transform if exchange.uplink else None
+    return last if isinstance(last, OverSenders) else None
+
+
+def _several_sent(
+    cohort: Cohort, exchange: Exchange, p: int, part: Tensor, known: Known
+) -> tuple[Tensor, Tensor | float]:
+    """As ``_parameters_sent``, for a part [C, ..., P]: each of a client's rows is a message."""
+    sent, total = [], 0.0
+    for e, rows_CP in enumerate(part.flatten(1, -2).unbind(1)):
+        of_row = lambda name, v, e=e: v.flatten(0, -2)[e] if name.startswith(f"{p}.") else v
+        mine = [{n.removeprefix(f"{p}."): of_row(n, v) for n, v in told.items()} for told in known]
+        own_CP = rows_CP.clone(memory_format=torch.contiguous_format)
+        sent_CP, bits = _parameters_sent(cohort, exchange, f"{p}:{e}", own_CP, mine)
+        sent.append(sent_CP)
+        total = total + bits
+    return torch.stack(sent, 1).view(part.shape), total
+
+
+def _parameters_sent(
+    cohort: Cohort, exchange: Exchange, p: str, rows_CP: Tensor, known: Known
+) -> tuple[Tensor, Tensor | float]:
+    """As ``_transform_part``, but running statistics skip the transforms unless one must see them."""
+    if not cohort.statistics or any(stage.transform.covers for stage in exchange.uplink):
+        return _transform_part(cohort, exchange, p, rows_CP, known)
+    trained, P = cohort.P - cohort.statistics, cohort.P
+    cut = lambda v: v[..., :trained] if v.shape[-1:] == (P,) else v
+    known = [{name: cut(v) for name, v in announced.items()} for announced in known]
+    sent_CP, bits = _transform_part(cohort, exchange, p, rows_CP[:, :trained].contiguous(), known)
+    return torch.cat([sent_CP, rows_CP[:, trained:]], 1), bits + FLOAT * cohort.statistics
+
+
+def _transform_part(
+    cohort: Cohort, exchange: Exchange, p: str, rows_CP: Tensor, known: Known
+) -> tuple[Tensor, Tensor | float]:
+    """Part p of the rows as the server receives it, and the bits that each client sent for it."""
+    bits: Tensor | float = FLOAT * rows_CP.shape[1]
+    message = f"uplink.{exchange.name}.{p}"
+    for i, stage in enumerate(exchange.uplink):
+        mine = {name.removeprefix(f"{p}."): v for name, v in known[i].items()}
+        repeat = 0 if "exchange" in mine else exchange.repeat  # GaussianMechanism counts for itself
+        sender = Sender.of(cohort, f"{message}.{i}", mine, repeat)
+        sender.report = functools.partial(_report, cohort, i)
+        if rows_CP.shape[1] == cohort.P:  # with any running statistics
+            sender.shapes = NamedShapes(cohort.shapes, cohort.names)
+        rows_CP, fewer = stage.transform.apply(rows_CP, sender)
+        bits = bits if fewer is None else fewer
+    return rows_CP, bits
+
+
+def _report(cohort: Cohort, place: int, name: str, value_C: Tensor) -> None:
+    cohort.report(f"{OF_STAGE}{place} {name}", value_C)
+
+
+def _refuse_unprotected(exchange: Exchange, part: Tensor) -> None:
+    for transform in (stage.transform for stage in exchange.uplink):
+        if transform.covers:
+            raise ConfigError(
+                f"{type(transform).__name__} protects rows as long as the model, but clients also send "
+                f"{tuple(part.shape[1:])} numbers in {name_of(exchange.function)}, which it would not protect. Use a "
+                "rule that only sends updates or gradients, such as Averaging."
+            )
+
+
+def matters(numbers: int, P: int) -> bool:
+    """Return whether so many numbers are more than the counts and steps that travel beside a model's rows."""
+    return numbers > max(4, P / 10)
+
+
+def warn_of_untouched(transforms: tuple[Transform, ...], what: str) -> None:
+    """Warn that transforms leave a message as it is."""
+    changing = [transform for transform in transforms if not transform.on_data]
+    if changing:
+        warnings.warn(
+            f"{type(changing[0]).__name__} in Simulation.uplink acts on rows as long as the model, so it does not "
+            f"change the {what}. Send whole rows, [clients, ..., parameters], or leave uplink out.",
+            UnusedFieldWarning,
+            stacklevel=2,
+        )
+
+
+def _copy_if_shared(cohort: Cohort, rows_CP: Tensor, others: tuple[Any, ...]) -> Tensor:
+    """Rows that may be overwritten: a copy if they share memory with rows that clients keep or with other values."""
+    kept = [*cohort.host.rows.tensors.values(), *cohort.state.handed_out()]
+    kept += [v.rows_GP if isinstance(v, Table) else v for v in others if isinstance(v, (Table, Tensor))]
+    shared = rows_CP.untyped_storage().data_ptr() in {t.untyped_storage().data_ptr() for t in kept}
+    return rows_CP.clone() if shared or rows_CP.stride(0) == 0 else rows_CP
+
+
+def honest_rows(
+    cohort: Cohort, function: Callable[..., Any], squares: float, *shared: Any
+) -> tuple[Tensor, ...]:
+    """Client function: the rows of another one as Byzantine clients observe them.
+
+    Args:
+        cohort: the clients. Those without weight give zeros, since their rows may not be finite.
+        function: the other client function.
+        squares: unless 0, also return the squares of the parts times this factor, after all parts.
+        shared: its values.
+    """
+    parts = parts_of(function(cohort, *shared))
+    unseen_C = torch.from_numpy(cohort.weight_C == 0).to(cohort.device)
+    if unseen_C.any():
+        parts = tuple(p.masked_fill(unseen_C.view(-1, *[1] * (p.dim() - 1)), 0) for p in parts)
+    return (*parts, *((p * squares).square_() for p in parts)) if squares else parts

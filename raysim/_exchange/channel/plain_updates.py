@@ -1,0 +1,75 @@
+"""Lets a user's client function that only returns ``cohort.update(...)`` sum without rows, as built-in ones do."""
+
+from __future__ import annotations
+
+import dis
+import functools
+import itertools
+from collections.abc import Callable
+from dataclasses import replace
+from types import CodeType, FunctionType, MethodType
+from typing import Any
+
+from torch import Tensor
+
+from raysim._clients.cohort import Cohort
+from raysim._clients.worker import Host
+from raysim._exchange.channel.exchange import Exchange, sums_itself
+
+_SETTINGS = ("lr", "round", "P", "total", "device")
+"""What the arguments of ``update`` may read from the cohort."""
+_PROLOGUE = ("RESUME", "COPY_FREE_VARS", "NOP")
+
+
+def is_plain_update(function: Callable[..., Any]) -> bool:
+    """Return whether a user's function has the single statement ``return cohort.update(...)``, and takes no weights."""
+    plain = function.__func__ if isinstance(function, MethodType) else function
+    if not isinstance(plain, FunctionType) or str(plain.__module__).startswith("raysim."):
+        return False
+    return not sums_itself(plain) and _returns_update(plain.__code__, int(plain is not function))
+
+
+@functools.lru_cache(maxsize=256)
+def _returns_update(code: CodeType, position: int) -> bool:
+    steps = [step for step in dis.get_instructions(code) if step.opname not in _PROLOGUE]
+    if code.co_argcount <= position or any("JUMP" in step.opname for step in steps):
+        return False
+    cohort = code.co_varnames[position]
+    if not steps[0].opname.startswith("LOAD_FAST") or (steps[0].argval, steps[1].argval) != (
+        cohort,
+        "update",
+    ):
+        return False
+    for step, after in itertools.pairwise(steps[1:]):
+        if cohort in step.argrepr.split(", ") and not ("ATTR" in after.opname and after.argval in _SETTINGS):
+            return False
+    # The method stays on the stack until the last instruction before the return, so nothing sees its result.
+    depths = list(itertools.accumulate(dis.stack_effect(step.opcode, step.arg) for step in steps))
+    return steps[-1].opname == "RETURN_VALUE" and min(depths[1:-2], default=0) >= 2
+
+
+def may_sum(exchange: Exchange, host: Host) -> bool:
+    """Return whether a host may leave the sum to the client function. That rounds differently."""
+    return exchange.sums and (host.network.facts.sums_updates or not is_plain_update(exchange.function))
+
+
+def with_weights(exchange: Exchange) -> Exchange:
+    """Return the request with a plain update made to take ``weight_C``."""
+    function = exchange.function
+    if not is_plain_update(function):
+        return exchange
+
+    @functools.wraps(function)
+    def call_weighted(cohort: Cohort, *shared: Any, weight_C: Tensor | None = None) -> Tensor:
+        return function(_WeightedCohort(cohort, weight_C), *shared)
+
+    return replace(exchange, function=call_weighted)
+
+
+class _WeightedCohort:
+    def __init__(self, cohort: Cohort, weight_C: Tensor | None) -> None:
+        self._cohort = cohort
+        self.update = functools.partial(cohort.update, weight_C=weight_C)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._cohort, name)

@@ -1,0 +1,294 @@
+"""The queue of working clients of an asynchronous rule: finds the next to finish, and starts its replacement.
+
+The end of a task does not depend on training, so all arrivals of a round are determined before any client trains, and
+these clients can train together. It is known when the task begins, or when its last message leaves the server's link.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+import struct
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._core.plugin import ConfigError
+from raysim._core.server import ServerState
+from raysim._exchange.clock.async_task_sampling import TaskDraws
+from raysim._exchange.clock.base_classes import LONGEST, NEVER, SECOND, NoMoreRounds
+from raysim._exchange.clock.client_times import ClientTimes, too_long
+from raysim._exchange.clock.server_link import TaskLinks
+
+CLIENT, VERSION, ROUND, BEGIN, END, STATUS = range(6)  # columns of the tasks, one row per concurrent slot
+# status: begins at BEGIN; will succeed; will fail; no client is available for this slot
+PENDING, WORKING, FAILING, GONE = range(4)
+AGAIN = 40
+"""A client uses the random numbers of the round in which it began. If it begins twice in a round, it uses those of
+round ``round + (1 << AGAIN)`` the second time, and so on."""
+
+_LONGEST = LONGEST * SECOND
+HOPELESS = 2_000
+"""A run ends after this many failed tasks in a row, plus twenty for each working client."""
+
+Task = tuple[int, ...]
+"""A row of the tasks."""
+_ROW = struct.Struct("6q")  # reads and writes one several times as fast as NumPy
+
+
+@dataclass(frozen=True)
+class ClientTasks:
+    """Tasks that clients have begun.
+
+    Args:
+        ids_C: the clients.
+        version_C: number of server updates before each task began.
+        round_C: the round whose random numbers each client uses.
+    """
+
+    ids_C: np.ndarray
+    version_C: np.ndarray
+    round_C: np.ndarray
+
+    @cached_property
+    def versions(self) -> list[int]:
+        """The versions that these tasks began from, each once, in increasing order."""
+        return sorted(set(self.version_C.tolist()))
+
+    def only(self, chosen: np.ndarray) -> ClientTasks:
+        """Return the tasks at these positions."""
+        return ClientTasks(self.ids_C[chosen], self.version_C[chosen], self.round_C[chosen])
+
+
+@dataclass(frozen=True)
+class FinishedTasks(ClientTasks):
+    """Tasks that succeeded, in the order in which they ended.
+
+    Args:
+        place_C: the slots that became free.
+        begin_C: when each task began.
+        end_C: when it ended.
+        lost: tasks that failed meanwhile.
+        waited_C2: nanoseconds by which the server's link delayed download and upload; None if it has no limit.
+    """
+
+    place_C: np.ndarray
+    begin_C: np.ndarray
+    end_C: np.ndarray
+    lost: int
+    waited_C2: np.ndarray | None = None
+
+
+class Flight:
+    """All working clients, in a queue ordered by the end of their tasks.
+
+    Clients that end at the same time are ordered by number. Each is replaced at once by a client drawn uniformly from
+    those that are idle, itself included. If the global model changes at the same time, the next client begins from
+    the new model.
+
+    Args:
+        times: the timings of all devices.
+        working: number of clients that work concurrently.
+        took_N: nanoseconds that a task takes each client besides computing, [N] int64.
+        compute_N: computing time without jitter in nanoseconds, [N] int64.
+        upload: (client, round, x_P) -> bits that the client sends, if this depends on its training. The round is that
+            of its random numbers, x_P the model that it begins from. None if ``took_N`` includes it.
+        bits: bits that each client receives, and bits that it sends unless ``upload`` gives them.
+    """
+
+    def __init__(
+        self,
+        times: ClientTimes,
+        working: int,
+        took_N: np.ndarray,
+        compute_N: np.ndarray,
+        upload: Callable[[int, int, Tensor], float] | None = None,
+        bits: tuple[float, float] = (0, 0),
+    ) -> None:
+        self.times, self.working, self.took_N, self.compute_N = times, int(working), took_N, compute_N
+        self._took, self._compute = took_N.data, compute_N.data  # quicker to index than arrays
+        self._moment = times.moment if times.resolution > 1 else int
+        self._leave = times.devices.availability is not None
+        self._upload, self._bits, self._x_P = upload, bits, torch.empty(0)
+        self._slots = len(self.took_N) * self.working  # entries of the queue that one moment can have
+        self._given: Tensor | None = None  # the tasks in the next round's state, unless it is an earlier one
+
+    # ---- from round to round ---------------------------------------------------------------------------------
+
+    def begin(self, ids: np.ndarray, state: ServerState, x_P: Tensor | None = None) -> None:
+        """Continue from a server's state. In the first round these clients begin, from this model."""
+        self._x_P, at, flight = self._x_P if x_P is None else x_P, state.now, state.flight
+        if self._given is not None and flight and flight.tasks is self._given:
+            self._given = None
+            return
+        self._given, self.now, self.count = None, at, flight.count if flight else 0
+        # A new one, since it only knows sessions after this time.
+        self.draws = TaskDraws(self.times, len(self.took_N))
+        self.busy_N = bytearray(len(self.took_N))
+        stored = flight.queues() if flight and flight.queues else None
+        self.link = TaskLinks(self.times, self.working, stored) if self.times.devices.queues else None
+        self.free: deque[int] = deque()
+        self._again: dict[int, int] = {}  # how many tasks each client has begun and finished in this round
+        # A heap of the moment of each task's end, its client and its slot; in one number, which is quicker to compare.
+        self.queue: list[int] = []
+        if flight and flight.tasks is not None:
+            self.tasks = flight.tasks.numpy().copy()
+            self._rows = self.tasks.data
+            for place, row in enumerate(self.tasks.tolist()):
+                if row[STATUS] != GONE:
+                    self._queue(place, tuple(row))
+            return
+        self.tasks = np.full((self.working, 6), GONE, np.int64)
+        self._rows = self.tasks.data
+        for place, (client, begin) in enumerate(
+            zip(ids.tolist(), self.times.next(ids, at).tolist(), strict=True)
+        ):
+            self._begin(place, client, begin, 0)
+
+    def end(self, version: int, x_P: Tensor) -> Tensor:
+        """Let new clients begin from the model after the round, and return all tasks for the server's state."""
+        self._x_P = x_P
+        self._again.clear()
+        self._fill(version)
+        self._given = torch.from_numpy(self.tasks.copy())
+        return self._given
+
+    @property
+    def versions(self) -> set[int]:
+        """The versions of the model that working clients began from."""
+        status_K, version_K = self.tasks[:, STATUS], self.tasks[:, VERSION]
+        version_k = np.sort(version_K[(status_K == WORKING) | (status_K == FAILING)])
+        # np.unique, with less overhead
+        return {*version_k[:1].tolist(), *version_k[1:][version_k[1:] != version_k[:-1]].tolist()}
+
+    @property
+    def sure_slots(self) -> list[int]:
+        """The slots of the tasks that are certain to succeed."""
+        places = np.flatnonzero(self.tasks[:, STATUS] == WORKING).tolist()
+        return [place for place in places if not self.link.may_fail(place)] if self.link else places
+
+    # ---- events ----------------------------------------------------------------------------------------------
+
+    def take(self, number: int, version: int, grace: int = 0) -> FinishedTasks:
+        """The next ``number`` tasks that succeed, and those that do within ``grace`` nanoseconds after them.
+
+        Raises:
+            NoMoreRounds: no client is available any more, or all tasks fail.
+        """
+        done, last, queue = bytearray(), NEVER, self.queue
+        lost, in_a_row, waited, count = 0, 0, [], 0
+        while count < number or (grace and self._due(last)):
+            if self.free and last == NEVER and not self._due(self.now):
+                self._fill(version)
+            if not (self._due(NEVER) if self.link else queue):
+                raise NoMoreRounds(
+                    f"After {self.now / SECOND:g} s of simulated time no client is working, and none will be "
+                    f"available again: the run ends after round {version}. See Devices.availability."
+                )
+            place = heapq.heappop(queue) % self.working
+            client, began, round, begin, end, status = _ROW.unpack_from(self._rows, _ROW.size * place)
+            self.now = end if end > self.now else self.now
+            if status == PENDING:
+                self._begin(place, client, self.now, version)
+                continue
+            self.busy_N[client] = False
+            self.free.append(place)
+            if status == FAILING:
+                lost, in_a_row = lost + 1, in_a_row + 1
+                if in_a_row == HOPELESS + 20 * self.working:
+                    raise NoMoreRounds(
+                        f"The last {in_a_row:,} client tasks all failed, up to {self.now / SECOND:g} s of simulated "
+                        f"time: the run ends after round {version}. Clients leave before they are done "
+                        "(Devices.availability) or fail (Devices.dropout). Give them less work or longer sessions."
+                    )
+                continue
+            in_a_row, count = 0, count + 1
+            done += _ROW.pack(client, began, round, place, begin, self.now)
+            if self.link:
+                waited.append(self.link.waited_K2[place].tolist())
+            if began == version:
+                self._again[client] = (round >> AGAIN) + 1
+            if count == number:
+                last = self.now + grace
+        self.now = max(self.now, last)
+        columns = np.frombuffer(done, np.int64).reshape(count, -1).T
+        return FinishedTasks(*columns, lost=lost, waited_C2=np.array(waited) if waited else None)
+
+    def _due(self, at: int) -> bool:
+        """Return whether a task ends, or a client arrives for one, by this time.
+
+        The server's link advances to that time, but not beyond the next end of a task: new messages may begin there.
+        """
+        queue, latest = self.queue, self._moment(at) if at < NEVER else math.inf
+        while self.link and self.link.tasks:
+            moment = self._moment(self.link.next)
+            if moment > latest or (queue and moment > queue[0] // self._slots):
+                break
+            self._advance(self.link)
+        return bool(queue) and queue[0] // self._slots <= latest
+
+    def _advance(self, link: TaskLinks) -> None:
+        for place, end in link.advance():
+            task = _ROW.unpack_from(self._rows, _ROW.size * place)
+            self._queue(place, self._while_present((*task[:END], end, task[STATUS])))
+
+    def drain(self) -> None:
+        """Find the ends of all tasks as they would be if no other began. No round may follow."""
+        while self.link and self.link.tasks:
+            self._advance(self.link)
+
+    def _fill(self, version: int) -> None:
+        """Start idle clients in the free slots."""
+        while self.free:
+            client, at = self.draws.next_client(self.count, self.busy_N, self.now)
+            self._begin(self.free.popleft(), client, at, version)
+
+    def _begin(self, place: int, client: int, at: int, version: int) -> None:
+        """Begin a client's task now, or when the client is available; not at all if it never is."""
+        count, self.count = self.count, self.count + 1
+        if at >= NEVER and at != self.now:
+            self.tasks[place] = client, version, version, at, at, GONE
+            return
+        if at != self.now:
+            self._queue(place, (client, version, version, at, at, PENDING))
+            return
+        jitter, fails = self.draws.of(count)
+        computing = self._compute[client] * jitter
+        if computing > _LONGEST:
+            raise ConfigError(too_long(computing / SECOND))
+        drawn = version + (self._again[client] << AGAIN) if client in self._again else version
+        took = self._took[client] + round(computing)
+        received, sent = self._bits
+        if self._upload:
+            sent = self._upload(client, drawn, self._x_P)
+            took += self.times.upload(np.array([client]), sent).item()
+        task = client, version, drawn, at, at + (took or 1), FAILING if fails else WORKING
+        if self.link:
+            left = self.draws.presence.end(client, at) if self._leave else NEVER
+            self.link.begin(place, client, (at, task[END]), (received, sent), left)
+        self._queue(place, self._while_present(task) if self._leave else task)
+
+    def _while_present(self, task: Task) -> Task:
+        """Return the task, or one that fails earlier because its client leaves."""
+        if not self._leave:
+            return task
+        client, begin = task[CLIENT], task[BEGIN]
+        if begin == self.now:
+            left = self.draws.presence.end(client, begin)
+        else:  # presence may have moved on to the client's next session
+            left = self.times.left(np.array([client]), np.array([begin])).item()
+        return (
+            (*task[:END], left, FAILING) if self.times.moment(left) < self.times.moment(task[END]) else task
+        )
+
+    def _queue(self, place: int, task: Task) -> None:
+        client = task[CLIENT]
+        self.busy_N[client] = True
+        _ROW.pack_into(self._rows, _ROW.size * place, *task)
+        if not self.link or place not in self.link.tasks:
+            heapq.heappush(self.queue, self._moment(task[END]) * self._slots + client * self.working + place)

@@ -1,0 +1,90 @@
+"""The interface of aggregation rules.
+
+Shape letters as in ``_core/interfaces.py``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import ClassVar
+
+from torch import Tensor
+
+from raysim._clients.cohort import Cohort
+from raysim._core.client_kinds import Kind
+from raysim._core.interfaces import RuleTraits
+from raysim._core.server import Server
+from raysim._core.traits import trait
+from raysim._exchange.channel.clients import Clients
+
+ClientGroups = int | str | tuple[int | str, ...] | dict[str | int, int | str]
+"""A number of groups, a column of the data that names each client's group, or each client's group: in a list,
+or by the clients' names."""
+Kept = Callable[[str, Tensor], Tensor]
+"""Returns the row that one client keeps under a name, or else the given row."""
+
+
+class Rule(RuleTraits):
+    """An aggregation rule: what clients and server compute and exchange in a round.
+
+    A rule defines ``round``. The attributes of ``RuleTraits`` tell raysim what it needs and what to refuse.
+    """
+
+    ignores_local_lr: ClassVar[bool] = False
+    """True if the learning rate of ``Local.optimizer`` has no effect, so that tuning leaves it out."""
+    keeps_head: ClassVar[bool] = False
+    """The last linear layer stays with each client, unless ``Simulation.keep`` names other layers."""
+
+    @property
+    def two_level_groups(self) -> ClientGroups | None:
+        """The groups whose servers clients report to, for ``Clients.groups``; None if there is a single server."""
+        return None
+
+    def round(self, clients: Clients, server: Server) -> Server:
+        """Run one round, and return the server after it.
+
+        Args:
+            clients: the cohort of this round.
+            server: the server before the round.
+        """
+        raise NotImplementedError
+
+    def informed(self, clients: Clients, server: Server) -> Server:
+        """Return the server with the extra values that ``models`` needs, such as a mean gradient.
+
+        They come from a separate exchange, which is for measuring only: its messages are not counted.
+        """
+        return server
+
+    def models(self, cohort: Cohort, server: Server) -> Tensor:
+        """Return each client's model before the server combines them, [C, P], for probes."""
+        if self.own_models:
+            return cohort.train(cohort.state.rows("model", server.x_P))
+        return cohort.train(server.x_P)
+
+    def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
+        """Return the model that each client uses between rounds, [C, P], or [P] if it is the server's."""
+        return cohort.state.rows("model", server.x_P) if self.own_models else server.x_P
+
+    def weight_factors(self, kind: Kind) -> Tensor | None:
+        """Return the factors, [K], by which clients of a kind multiply their row in training; None if there are none.
+
+        Their network is then measured and returned with the products as its weights.
+        """
+        return None
+
+    def predict(self, z_BD: Tensor, out_BK: Tensor, server: Server, kept: Kept) -> Tensor:
+        """Return one client's logits, [B, K], for the evaluation of its own model and for ``Result.model``.
+
+        Args:
+            z_BD: the features that enter the head of its model.
+            out_BK: the model's logits.
+            server: the server, with its state.
+            kept: ``kept(name, default)`` is the client's row of ``cohort.state``.
+        """
+        return out_BK
+
+
+def predicts(rule: Rule | None) -> bool:
+    """Return whether a rule has its own way to predict."""
+    return rule is not None and trait(rule, "predict").__func__ is not Rule.predict

@@ -1,0 +1,68 @@
+"""Experiments as YAML files and back. Start with ``reading.py``: it has the whole way from a text to an object.
+
+To this package an experiment is a part like any other, so it stands below ``Simulation``.
+
+Names are imported when they are first used. Waiting jobs and the web server read YAML and apply overrides, and must
+not load torch for it.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+from raysim import old_names
+
+if TYPE_CHECKING:
+    from raysim._experiment.config.differences import Difference, changes_since, defaults
+    from raysim._experiment.config.fields import admits, all_paths, hint, plugins_in
+    from raysim._experiment.config.reading import (
+        apply_changes,
+        build,
+        build_experiment,
+        examples,
+        name_it,
+        read,
+        read_value,
+    )
+    from raysim._experiment.config.registry import classes, part_types
+    from raysim._experiment.config.writing import OwnPart, dump, name_of, opaque, own_parts, picture, to_plain
+    from raysim._experiment.config.yaml_text import read_yaml, write_yaml
+
+__all__ = [
+    "Difference",
+    "OwnPart",
+    "admits",
+    "all_paths",
+    "apply_changes",
+    "build",
+    "build_experiment",
+    "changes_since",
+    "classes",
+    "defaults",
+    "dump",
+    "examples",
+    "hint",
+    "name_it",
+    "name_of",
+    "opaque",
+    "own_parts",
+    "part_types",
+    "picture",
+    "plugins_in",
+    "read",
+    "read_value",
+    "read_yaml",
+    "to_plain",
+    "write_yaml",
+]
+
+_MODULES = ("yaml_text", "fields", "registry", "reading", "writing", "differences")
+
+
+def __getattr__(name: str) -> Any:
+    for module in _MODULES if name in __all__ else ():
+        names = vars(import_module(f"{__name__}.{module}"))
+        if name in names:
+            return globals().setdefault(name, names[name])
+    return old_names.names(__name__)(name)

@@ -1,0 +1,42 @@
+"""Reads an experiment from its file, with the user's code and data that lie beside it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from raysim._core.files.file_paths import anchor_paths
+from raysim._core.files.folder_names import command, expanded
+from raysim._core.plugin import ConfigError
+from raysim._core.user_code.code_header import without_folders
+from raysim._core.user_code.import_paths import looked_for_in
+from raysim._core.user_code.search_folders import code_places
+from raysim._experiment.config.dotted_paths import override
+from raysim._experiment.config.reading import SEVERAL, build_experiment, read
+from raysim._experiment.config.yaml_text import read_text
+from raysim._experiment.simulation import Simulation
+
+
+def read_file(
+    path: Path, overrides: Sequence[str] = (), *, here: bool = True, code: Path | None = None
+) -> Simulation:
+    """Return the experiment in a file, named after the file unless it has a name.
+
+    Args:
+        path: the file.
+        overrides: changes as ``dotted.path=value``.
+        here: the experiment runs on this machine, so that relative paths may lead to files beside its own.
+        code: a folder to import the user's modules from, before the file's folder.
+
+    Raises:
+        ConfigError: the file cannot be read, or holds several experiments.
+    """
+    text, folder = read_text(expanded(path), "The experiment"), expanded(path).parent
+    tree = read(text)
+    for block, (kind, advice, name) in SEVERAL.items():
+        if block in tree:
+            raise ConfigError(f"{path} is {kind}. {advice} with: {command(name, path)}")
+    override(tree, overrides)
+    with looked_for_in(*([code] if code else []), folder, *code_places(text, folder)):
+        simulation = build_experiment(Simulation, without_folders(text), tree, path.stem)
+    return anchor_paths(simulation, folder) if here else simulation

@@ -1,0 +1,460 @@
+"""An experiment: its parts are checked when it is built, and ``run`` runs it."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Literal
+
+import numpy as np
+import torch
+from pydantic import Field
+from torch import nn
+from torch.nn.parameter import is_lazy
+
+from raysim._clients.datasets.file_array import LazyArray
+from raysim._clients.datasets.lazy_permutation import AnyOrder
+from raysim._clients.execution import Execution
+from raysim._clients.hardware import global_generators, memory_estimate
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.neural_network import torch_generator
+from raysim._clients.neural_network.copying import copy_network
+from raysim._clients.public_examples import NO_PUBLIC
+from raysim._clients.round_plan import Shards
+from raysim._core import streams
+from raysim._core.common.name_hints import hinted, refuse_member
+from raysim._core.common.placeholder_data import require_arrays
+from raysim._core.files.folder_names import require_folder_name
+from raysim._core.files.job_input_cache import Changed
+from raysim._core.files.read_on_driver import on_driver
+from raysim._core.interfaces import Data, DataError, Dataset, Model, Partition
+from raysim._core.local_training import Local
+from raysim._core.losses import GivenLoss
+from raysim._core.placement import Placement
+from raysim._core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin
+from raysim._core.traits import trait
+from raysim._exchange.channel.transforms import Attack, Compressor, Privacy
+from raysim._exchange.clock.base_classes import Waiting
+from raysim._exchange.clock.devices import Devices
+from raysim._exchange.evaluation.client_names import roster_of
+from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._exchange.evaluation.held_out import hold_out, learnt_from, training_clients, who_trains
+from raysim._exchange.evaluation.metric import fit_metrics
+from raysim._exchange.evaluation.probe import Probe
+from raysim._exchange.rule import Rule
+from raysim._experiment import config
+from raysim._experiment.config.dotted_paths import find_ellipses
+from raysim._experiment.rule_checks import check_rule, warn_of_draws
+from raysim._experiment.stopping import Stop
+from raysim._report import experiment_repr
+from raysim._report.events import Event
+from raysim._report.test_set_names import require_free_columns
+from raysim.attacks.periods import as_one, poison_by_period
+from raysim.data.common import loading, test_sets
+from raysim.data.leaks import warn_of_leaks
+from raysim.data.partitions import ByGroup
+from raysim.data.partitions.names import with_names
+from raysim.data.partitions.partitioner import as_partition
+from raysim.data.partitions.shared import find_shared, pool_examples, share_pool
+from raysim.data.partitions.shifted import apply_shift, shifts_in
+from raysim.data.public import Public, as_public, split_rest, with_public
+from raysim.data.pytorch import user_items
+from raysim.data.pytorch.non_array_datasets import left_unread
+from raysim.data.pytorch.user_loaders import GivenLoaders
+from raysim.data.user_data import OwnData, as_data
+from raysim.loggers.logger import Logger
+from raysim.models import building
+from raysim.models.custom import as_model, is_users
+from raysim.rules import Averaging
+from raysim.selection import Selection, Uniform
+from raysim.selection.compatibility_checks import fit_selection
+from raysim.selection.selection import as_selection
+
+if TYPE_CHECKING:
+    from raysim._experiment.result import Result  # for ``run`` alone
+
+Fraction = Annotated[float, Field(gt=0, le=1)]
+_BY_OWNER = (
+    ByGroup()
+)  # not a default_factory, which would lend its name to a partition that lacks one in YAML
+_UNIFORM = Uniform()
+
+
+@hinted
+@dataclass(frozen=True, kw_only=True)
+class Simulation(Plugin):
+    """An experiment: the data of each client, local training, communication, and where it runs.
+
+    Paper: none.
+
+    Args:
+        data: the data set. In Python also arrays (x_train, y_train, x_test, y_test), a list or mapping of
+            PyTorch's data sets, one for each client, or a function that returns either.
+        partition: how the training examples are split among clients; by default each owner in the data is a client.
+            In Python also a partitioner of Flower Datasets.
+        model: the network. In Python also an ``nn.Module``, its class, or a function that creates one.
+        loss: the loss to train on and report; None for the data set's own. In Python also a function (outputs, targets)
+            -> loss of each example.
+        local: local training of a client in a round.
+        keep: layers that stay with each client, as parameter names with wildcards, such as ``["head.*"]``. They are
+            trained and evaluated on the client, and never sent, averaged or counted.
+        rule: the aggregation rule.
+        uplink: transforms of each client's message, applied in this order: attacks, privacy, compressors.
+        downlink: compressor of the server's messages. Clients update their copy of the model from compressed
+            differences.
+        cohort: clients per round, as a number or a fraction; None for all.
+        devices: speed, links and availability of the clients; None simulates no time.
+        waiting: policy that decides which clients of a round the server waits for; None waits for all.
+        rounds: maximum number of communication rounds.
+        stop: conditions that end the run early; the run stops when any of them holds.
+        seed: random seed of the partition, the initial model, cohorts and batches.
+        evaluate_every: rounds between evaluations on the test set. The first and last round are always evaluated.
+        evaluation: examples to hold out of the clients' data, and the models to evaluate on them.
+        checkpoint_every: rounds between checkpoints; 0 writes them by time and at the end only.
+        probes: extra measurements on evaluated rounds.
+        loggers: tools that receive configuration, metrics and figures while a run, study or sweep is running.
+        execution: settings for computing the local training.
+        placement: processes and devices that simulate the clients.
+        name: name of the run's folder; defaults to the name of the experiment file.
+        keep_checkpoints: number of checkpoints to keep on disk, or "all". Each has the model of its round, for
+            ``result.model(round)``.
+        record: "clients" records the participants of each round and what each one sent, for ``result.cohort(round)``.
+            This does not affect the results. Sweeps ignore it.
+        selection: how the clients of each round are chosen. In Python also a function (pool) -> clients.
+        checkpoint_seconds: wall-clock seconds after which a checkpoint is written in any case; 0 for never. If
+            writing is slow, the pauses grow so that it takes at most 5 % of the time. These checkpoints do not count in
+            ``keep_checkpoints``.
+        public: examples that the server and all clients have, for rules such as ``FedDF``. In Python also a share of
+            the training examples, a data set, inputs, or a pair of inputs and labels.
+    """
+
+    data: Data
+    partition: Partition = _BY_OWNER
+    model: Model
+    loss: GivenLoss = None
+    local: Local
+    keep: tuple[str, ...] = ()
+    rule: Rule = dataclasses.field(default_factory=Averaging)
+    uplink: tuple[Attack | Privacy | Compressor, ...] = ()
+    downlink: Compressor | None = None
+    cohort: Count | Fraction | None = None
+    devices: Devices | None = None
+    waiting: Waiting | None = None
+    rounds: Count = 100
+    stop: tuple[Stop, ...] = ()
+    seed: CountOrZero = 0
+    evaluate_every: Count = 1
+    evaluation: Evaluation = dataclasses.field(default_factory=Evaluation)
+    checkpoint_every: CountOrZero = 0
+    probes: tuple[Probe, ...] = ()
+    loggers: tuple[Logger, ...] = ()
+    execution: Execution = dataclasses.field(default_factory=Execution)
+    placement: Placement = dataclasses.field(default_factory=Placement)
+    name: str = ""
+    keep_checkpoints: Annotated[int, Field(ge=2)] | Literal["all"] = 2
+    record: Literal["clients"] | None = None
+    selection: Selection = _UNIFORM
+    checkpoint_seconds: NonNegative = 600.0
+    public: Public | None = None
+
+    def __post_init__(self) -> None:
+        """Convert the user's own data, partitioner, network and selection to parts, then check every field."""
+        object.__setattr__(self, "data", as_data(self.data))
+        object.__setattr__(self, "partition", as_partition(self.partition))
+        object.__setattr__(self, "model", as_model(self.model))
+        object.__setattr__(self, "selection", as_selection(self.selection))
+        object.__setattr__(self, "public", as_public(self.public))
+        super().__post_init__()
+
+    def __repr__(self) -> str:
+        return experiment_repr.code(self)
+
+    if not TYPE_CHECKING:  # which would take any name for granted
+
+        def __getattr__(self, name: str) -> Any:
+            return refuse_member(self, name)
+
+    def _repr_html_(self) -> str:
+        """Return a table of the fields that differ from their defaults, for notebooks."""
+        return experiment_repr.table(self, self.name or "Simulation").html()
+
+    def check(self) -> None:
+        """Check the name, the stop rules, and that the rule can run with these clients."""
+        require_folder_name("Simulation.name", self.name)
+        require_free_columns(self.evaluation)
+        for i, rule in enumerate(self.stop):
+            try:
+                rule.fit(self)
+            except ConfigError as error:
+                raise ConfigError(f"Simulation.stop[{i}]: {error}") from None
+        if self.public is None and trait(self.rule, "needs_public"):
+            raise ConfigError(NO_PUBLIC.format(type(self.rule).__name__))
+        fit_selection(self.selection, self.rule, self.local, self.devices)
+        clients = getattr(self.partition, "clients", None)
+        if isinstance(clients, int):
+            self._fit(training_clients(self.evaluation, clients))
+
+    def _fit(self, clients: int) -> None:
+        check_rule(self, clients)
+        self.selection.fit(clients, self.cohort_size(clients))
+
+    def cohort_size(self, clients: int) -> int:
+        """Return the number of clients per round, out of ``clients``."""
+        if self.cohort is None:
+            return clients
+        if isinstance(self.cohort, float):
+            return max(1, round(self.cohort * clients))
+        if self.cohort > clients:
+            raise ConfigError(
+                f"Simulation.cohort is {self.cohort}, but there are only {clients} clients. Use at most {clients}, "
+                "a fraction such as 0.1, or leave it out for all clients."
+            )
+        return self.cohort
+
+    @torch_defaults()
+    def load(self, read: Dataset | None = None) -> tuple[Dataset, Shards]:
+        """Return the data, with the training examples sorted by client, and each client's share of them.
+
+        Args:
+            read: the result of ``data.load()``, if it is known; its arrays may be reordered.
+
+        Raises:
+            ConfigError: a client has no examples, or the rule cannot run with these clients.
+            DataError: files are missing or damaged.
+        """
+        return _load_data(self, read)
+
+    @torch_defaults()
+    def split(self, dataset: Dataset) -> Sequence[np.ndarray]:
+        """Return the examples of each client, as positions in the training set.
+
+        Raises:
+            ConfigError: the partition does not fit the data, or there is not enough memory.
+        """
+        with memory_estimate.explained(
+            f"The partition {type(self.partition).__name__}", "Use fewer clients."
+        ):
+            return global_generators.repeatable(
+                lambda: split_rest(self.partition.split, dataset, self.public, self.seed),
+                lambda shares: map(np.asarray, shares),
+                f"The partition {type(self.partition).__name__}",
+                "Draw from np.random.default_rng(seed).",
+            )
+
+    @torch_defaults()
+    def initial_model(self, dataset: Dataset | None = None) -> nn.Module:
+        """Return a new copy of the network with the initial weights of this seed.
+
+        Args:
+            dataset: the data set, if it is already loaded.
+        """
+        return copy_network(self.given_model(unsplit(self) if dataset is None else dataset))
+
+    @torch_defaults()
+    def given_model(self, dataset: Dataset) -> nn.Module:
+        """Return the network as the model builds it for this seed. It may be the user's own, so leave it as it is."""
+        return seeded_network(self.model, self.seed, dataset)
+
+    @hinted
+    def run(
+        self,
+        folder: str | Path | None = "auto",
+        *,
+        progress: bool | None = None,
+        on_event: Callable[[Event], object] | None = None,
+    ) -> Result:
+        """Run the experiment.
+
+        Args:
+            folder: the run's folder, a path or a URL such as "s3://bucket/runs/x". "auto" creates ``runs/<name>-<n>``;
+                None writes nothing. Other files in the folder are left alone.
+            progress: True shows a progress bar, warnings and a closing table; False nothing. By default a terminal or
+                notebook shows the bar, and a run that diverges gives a warning.
+            on_event: called with each event of the run (see ``raysim.events``). If it raises, the run ends after the
+                current round, with a checkpoint, and the error is raised here.
+
+        Returns:
+            Metrics, final model and figures.
+
+        Raises:
+            ConfigError: the experiment does not fit the machine or the data.
+            ClientError: a client's code failed.
+        """
+        # The one place where imports lead upward: the runtime and its result need this class.
+        from raysim._coordinator.launch import drive
+
+        return drive(self, folder, progress=progress, on_event=on_event)
+
+    def to_yaml(self) -> str:
+        """Return the experiment as YAML with every field, for ``raysim run``.
+
+        Raises:
+            ConfigError: a component exists only in Python, such as an array or a function defined in the running
+                script.
+        """
+        return config.dump(self)
+
+    @classmethod
+    def from_yaml(cls, text: str, overrides: list[str] | None = None, name: str = "") -> Simulation:
+        """Return the experiment in a YAML text.
+
+        Args:
+            text: YAML. A component is a mapping of its ``name`` and fields.
+            overrides: changes as ``dotted.path=value``.
+            name: name of the experiment, if the text has none.
+
+        Raises:
+            ConfigError: the message has the field, its value and what is allowed.
+        """
+        return config.build_experiment(Simulation, text, config.read(text, overrides or ()), name)
+
+    @hinted
+    def replaced(self, changes: Mapping[str, Any] | None = None, /, **fields: Any) -> Simulation:
+        """Return a validated copy with some fields replaced.
+
+        Args:
+            changes: values by dotted path, such as ``{"local.optimizer.lr": 0.1}``, as a sweep or Ray Tune gives them.
+                A mapping as a value changes fields of the component in its place, unless it has the ``name`` of
+                another. In a list, ``...`` stands for the entries so far, as in ``uplink=[attack, ...]``.
+            fields: more of them, such as ``rounds=20``.
+
+        Raises:
+            ConfigError: a path leads to no field, or a field refuses its value.
+        """
+        if changes is None and not any(
+            "." in name or isinstance(value, dict) or find_ellipses(name, value)
+            for name, value in fields.items()
+        ):
+            return dataclasses.replace(self, **fields)
+        return config.apply_changes(self, {**(changes or {}), **fields})
+
+
+def seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True) -> nn.Module:
+    """Return the network that a model builds for a seed; see ``Simulation.given_model``."""
+    if not is_users(model):
+        require_arrays(dataset, f"The model {type(model).__name__}", "Use your own network")
+    unused = not torch.cuda.is_initialized()
+
+    def build_seeded() -> nn.Module:
+        with torch_generator.seeded(streams.key(seed, "model")):
+            return building.build(model, dataset, lazy)
+
+    module = global_generators.repeatable(
+        build_seeded,
+        lambda net: (p.detach().cpu().float().numpy() for p in net.parameters() if not is_lazy(p)),
+        f"The model {type(model).__name__}",
+        "Draw initial weights with torch, whose generator is seeded for this.",
+    )
+    # A network that is the first to use CUDA may have drawn its weights there, before a seed could be set.
+    return seeded_network(model, seed, dataset, lazy) if unused and torch.cuda.is_initialized() else module
+
+
+def _load_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
+    """Read the data, complete them, share them among the clients, and shift or poison some."""
+    dataset, items = _complete_data(sim, read or _or_unread(sim, _read))
+    source = None if read else (sim.data, sim.loss, sim.partition)
+    del read  # its arrays may be replaced by copies
+    shards, order = _share_examples(sim, dataset)
+    trains_N = who_trains(sim.evaluation, shards, sim.seed)
+    fit_shards(sim, shards)
+    dataset = loading.reorder_examples(dataset, order, sim.data, source)
+    shifts = shifts_in(sim.partition)
+    clean = user_items.marks(dataset) if items and (sim.uplink or shifts) else None
+    for shift in shifts:
+        dataset = apply_shift(dataset, shift, shards, trains_N, sim.seed)
+    dataset = learnt_from(dataset, shards)
+    roster = roster_of(dataset, shards, trains_N)
+    periods = poison_by_period(dataset, shards, roster.with_numbers(sim.uplink), sim.seed)
+    if isinstance(items, GivenLoaders):
+        items.warn_of_batches(sim.local)
+        return items.attach_to_data(dataset, shards, order, roster)
+    if items:
+        for first, data in periods.items():
+            periods[first] = dataclasses.replace(
+                data, items=user_items.as_stored_items(items, order, data, clean)
+            )
+    return as_one(periods), shards
+
+
+def _complete_data(sim: Simulation, read: Dataset) -> tuple[Dataset, user_items.Items | None]:
+    """Return the data with their loss, test sets and public examples; and the items for the user's functions."""
+    warn_of_leaks(sim.data, read)
+    dataset = dataclasses.replace(read, items=None, test_items=None)
+    dataset = loading.with_loss(dataset, sim.loss, type(sim.data).__name__)
+    trains = getattr(sim.local, "train", None) is not None
+    items = user_items.for_training(read, trains, dataset.loss.of_network)
+    if getattr(sim.evaluation, "function", None) is not None:
+        items = items or user_items.for_training(read, True, dataset.loss.of_network)
+        dataset = dataclasses.replace(dataset, test_items=user_items.for_tests(read))
+    if not trains:
+        require_arrays(dataset, "Local.optimizer", "Use Local.train")
+    if sim.evaluation.metrics:
+        require_arrays(dataset, "Evaluation.metrics", "Compute them in Evaluation.function")
+    dataset = test_sets.with_test_sets(dataset, sim.evaluation.test_sets, sim.data, read, sim.loss)
+    dataset = with_public(dataset, sim.public, sim.data, read, sim.loss, sim.seed)
+    fit_metrics(sim.evaluation.metrics, dataset)
+    fit_stop_rules(sim, dataset)
+    return dataset, items
+
+
+def _share_examples(sim: Simulation, dataset: Dataset) -> tuple[Shards, AnyOrder]:
+    """Return each client's share of the examples, and the order in which these must be stored."""
+    shards, order = Shards.of(sim.split(dataset))
+    empty = np.flatnonzero(shards.sizes_N == 0)
+    if len(empty):
+        raise ConfigError(
+            f"{len(empty)} of {shards.number} clients have no examples (client {empty[0]} first). Use fewer "
+            "clients, more data, or a more even partition (a larger alpha, min_examples=1)."
+        )
+    if shared := find_shared(sim.partition):
+        pool, order = hold_out(sim.evaluation, *pool_examples(order), dataset.y_train, sim.seed)
+        return share_pool(pool, shards.number, shared.independent), order
+    shards, order = hold_out(sim.evaluation, shards, order, dataset.y_train, sim.seed)
+    return with_names(shards, order, sim.partition), order
+
+
+def fit_stop_rules(simulation: Simulation, dataset: Dataset) -> None:
+    """Check that an experiment measures on these data what its stop rules watch."""
+    for rule in simulation.stop:
+        rule.fit_loss(dataset.loss, by_function=simulation.evaluation.function is not None)
+
+
+def fit_shards(simulation: Simulation, shards: Shards) -> None:
+    """Check that an experiment can train these clients."""
+    simulation._fit(shards.number)
+    warn_of_draws(simulation.devices, shards.number)
+    memory_estimate.require_steps(simulation.local, shards.sizes_N)
+
+
+def unsplit(simulation: Simulation) -> Dataset:
+    """Return an experiment's data with its loss, in their own order."""
+    read = _or_unread(simulation, loading.read)
+    return loading.with_loss(read, simulation.loss, type(simulation.data).__name__)
+
+
+def _or_unread(simulation: Simulation, read: Callable[[Data], Dataset]) -> Dataset:
+    """Read the data. Items that make no arrays are left to the training function, unless model or loss need them."""
+    try:
+        return read(simulation.data)
+    except (ConfigError, DataError) as error:
+        optional = simulation.local.train and is_users(simulation.model) and simulation.loss is None
+        dataset = left_unread(simulation.data, error) if optional and not isinstance(error, Changed) else None
+        if dataset is None:
+            raise
+        return dataset
+
+
+@on_driver
+def _read(data: Data) -> Dataset:
+    if type(data).__module__.startswith("raysim.") and not isinstance(data, OwnData):
+        return loading.read(data)
+    return global_generators.repeatable(
+        lambda: loading.read(data),
+        lambda read: (
+            a for a in (read.x_train, read.y_train, read.x_test, read.y_test) if not isinstance(a, LazyArray)
+        ),
+        f"The data {type(data).__name__}",
+        "Draw from np.random.default_rng(0), or from a torch.Generator with a seed.",
+    )

@@ -1,0 +1,150 @@
+"""Passes the events of the current job to its listeners. Outside a job, events are dropped."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from raysim._coordinator.listeners.warning_once import each_warning_once
+from raysim._core.warning_categories import WarningRecord
+from raysim._jobs.progress_file import keep_progress
+from raysim._report import broken_pipe, job_display
+from raysim._report.events import Event, Waiting, Warned
+from raysim._report.job_events import JobListener, Notice, Started
+from raysim._report.job_progress import JobProgress, Kind
+from raysim._report.job_tracker import JobTracker
+from raysim._report.notebook import in_notebook
+from raysim._report.progress import is_watched
+
+Tell = Callable[[str], object]
+
+
+@dataclass
+class _Job:
+    tracker: JobTracker
+    listeners: list[JobListener]
+    views: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
+    seen: set[str] = field(default_factory=set)  # the texts of notices and warnings
+
+
+_JOB: ContextVar[_Job | None] = ContextVar("job", default=None)
+_LISTENERS: ContextVar[tuple[JobListener, ...]] = ContextVar("job_listeners", default=())
+
+
+@contextlib.contextmanager
+def report_job(
+    kind: Kind, name: str, progress: bool | None = False, tell: Tell | None = None
+) -> Iterator[None]:
+    """Make the context a job, in which each notice and warning comes once.
+
+    Args:
+        kind: what the job is.
+        name: the job's.
+        progress: True draws the progress in a terminal or notebook, and prints lines. None only draws it, unless there
+            is ``tell``.
+        tell: gets all lines, which are then not printed.
+    """
+    job = _Job(JobTracker(kind, name), list(_LISTENERS.get()))
+    if tell is not None:
+        job.listeners.append(functools.partial(_tell_line, tell))
+    with job.views, each_warning_once(seen=job.seen):
+        job.views.callback(_JOB.reset, _JOB.set(job))
+        if progress or (progress is None and tell is None and is_watched()):
+            _add_display(job, prints=bool(progress) and tell is None)
+        try:
+            yield
+        except KeyboardInterrupt:
+            job.tracker.end("stopped")
+            raise
+        except BaseException as error:
+            job.tracker.end("failed", str(error) or type(error).__name__)
+            raise
+        job.tracker.end("finished")
+
+
+def join_job(
+    kind: Kind, name: str, progress: bool, tell: Tell | None
+) -> contextlib.AbstractContextManager[None]:
+    """Return the context of ``report_job``, unless this code is part of a job already."""
+    return contextlib.nullcontext() if _JOB.get() else report_job(kind, name, progress, tell)
+
+
+def _add_display(job: _Job, prints: bool) -> None:
+    console = broken_pipe.console()
+    if console.is_interactive:
+        job.views.enter_context(job_display.show_in_terminal(console, job.tracker.current))
+    elif in_notebook():
+        job.views.enter_context(job_display.show_in_notebook(job.tracker.current))
+    if prints:
+        tell = functools.partial(job_display.print_line, console)
+        is_live = console.is_interactive or in_notebook()
+        job.listeners.append(functools.partial(_tell_line, tell, with_runs=not is_live))
+
+
+def _tell_line(tell: Tell, event: Event, progress: JobProgress, with_runs: bool = True) -> None:
+    if line := job_display.plain_line(event, progress, with_runs):
+        tell(line)
+
+
+@contextlib.contextmanager
+def listen_to_jobs(listener: JobListener) -> Iterator[None]:
+    """Add a listener to the jobs that begin within the context."""
+    token = _LISTENERS.set((*_LISTENERS.get(), listener))
+    try:
+        yield
+    finally:
+        _LISTENERS.reset(token)
+
+
+def report(event: Event) -> None:
+    """Add an event to the job's progress, and pass it to the listeners."""
+    job = _JOB.get()
+    if job is None:
+        return
+    if isinstance(event, Warned) or (isinstance(event, Notice) and not event.may_recur):
+        if event.text in job.seen:
+            return
+        job.seen.add(event.text)
+    job.tracker.add(event)
+    for listener in job.listeners:
+        listener(event, job.tracker.progress)
+
+
+def report_start(folder: Path | str | None) -> None:
+    """Report that all methods are planned, and from now on keep the progress in a folder that the job has checked."""
+    report(Started())
+    if folder is not None and (job := _JOB.get()):
+        job.views.enter_context(keep_progress(folder, job.tracker.current))
+
+
+def notify(text: str, may_recur: bool = False) -> None:
+    """Report a ``Notice``."""
+    report(Notice(text, may_recur))
+
+
+def report_wait(text: str) -> None:
+    """Report that the job waits for the cluster."""
+    report(Waiting(text))
+
+
+def report_end_of_wait(text: str) -> None:
+    """Report that the job has got its resources."""
+    notify(text, may_recur=True)
+
+
+def has_listeners() -> bool:
+    """Return whether the job's lines reach the user."""
+    job = _JOB.get()
+    return bool(job and job.listeners)
+
+
+def report_warning(record: WarningRecord) -> None:
+    """Report a warning, or issue it as a Python warning if nothing listens."""
+    if not has_listeners():
+        record.warn(stacklevel=2)
+    elif record.passes_filters():
+        report(Warned(*record))

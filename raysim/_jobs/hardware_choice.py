@@ -1,0 +1,463 @@
+"""Choose the hardware of a job of many runs: a sweep, a study, or a search of regimes.
+
+The choice is made once, from all of the work, so that runs which are compared train on the same kind of device.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import math
+import os
+import sys
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from types import ModuleType
+from typing import Any, Literal, NamedTuple
+
+import torch
+
+from raysim._actors.snapshot.side_effect_guard import parts_of_program
+from raysim._clients.hardware import gpu_memory
+from raysim._clients.hardware.gpu_batch_size import ROOM
+from raysim._clients.hardware.gpu_choice import CORES, RoundTimes, estimate_round
+from raysim._clients.hardware.threads import usable_cores
+from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+from raysim._coordinator.invariants.small_experiment import leave_no_trace
+from raysim._coordinator.preparation.device import find_obstacle, has_usable_gpu, written_for_gpu
+from raysim._coordinator.prepare import Prepared
+from raysim._core.files.file_systems import reason
+from raysim._core.machine import portable_kernels
+from raysim._core.machine.cores import cores
+from raysim._core.placement import IN_JOB, Placement
+from raysim._core.user_code.saved_variables import SavedVariables
+from raysim._core.warning_categories import PerformanceWarning
+from raysim._experiment import config
+from raysim._experiment.simulation import Simulation
+from raysim._jobs import local_capacity
+from raysim._jobs.event_reporting import notify
+from raysim._jobs.hardware_description import AS_PLACED, Hardware, on_workers
+from raysim._jobs.local_capacity import Kind, Room, can_leave, find_kinds, measure_each, measure_room
+from raysim._jobs.runner import PoolRunner
+from raysim._report.units import count_text
+from raysim.data import Arrays
+
+MOST_PROCESSES = 200  # that a job asks for unless ``concurrent`` says more, as in Ray Tune
+MOST_SHARING = 4  # processes on a GPU; they take turns on it, and gain only while it waits for their launches
+MEASURED = 4096  # examples whose activations a process must have room for, to evaluate
+
+_WORDS = {"cpu": "CPUs", "cuda": "GPUs"}
+
+
+@dataclass(frozen=True)
+class ManyRuns:
+    """Work of many runs.
+
+    Args:
+        placement: that of every run.
+        stacks: all runs, in the groups that train together. They are read only if there is a GPU or several cores.
+        runs: the most runs that can train at once; 0 if all have ended.
+        route: "ray" if the runs need Ray, "tune" if Ray Tune places them, "process" if they must stay in this process,
+            else "either".
+        share: GPUs that the user gives each process; 0 for CPUs, None to choose.
+        began_on: the device of runs that have ended, "cpu" or "cuda"; "" if there are none; "any" if each chose its
+            own, as in sweeps of earlier releases.
+        seeds: how many stacks a process holds at once.
+        concurrent: the user's limit of processes, or of runs with client actors; None for as many as fit.
+        reused: how many prepared experiments a process keeps for later runs.
+        asks_at_once: no limit can hold its runs back, as in population-based training.
+        writes_to_url: its runs have folders at a URL, for which only this process may have the settings.
+    """
+
+    placement: Placement
+    stacks: Iterable[Sequence[Simulation]]
+    runs: int
+    route: Literal["either", "ray", "tune", "process"] = "either"
+    share: float | None = None
+    began_on: str = ""
+    seeds: int = 1
+    concurrent: int | None = None
+    reused: int = 1
+    asks_at_once: bool = False
+    writes_to_url: bool = False
+
+    @staticmethod
+    def of_all(works: Sequence[ManyRuns]) -> ManyRuns:
+        """Return the work of several searches with one placement. Other settings are the first one's."""
+        return replace(
+            works[0],
+            stacks=itertools.chain.from_iterable(work.stacks for work in works),
+            runs=sum(work.runs for work in works),
+            began_on=next((work.began_on for work in works if work.began_on), ""),
+            concurrent=min((work.concurrent for work in works if work.concurrent), default=None),
+            writes_to_url=any(work.writes_to_url for work in works),
+        )
+
+    @property
+    def asks_for_gpus(self) -> bool:
+        """True if the user has asked for GPUs, so that machines may be started for them."""
+        return self.placement.device == "cuda" or bool(self.share or self.placement.gpus_per_actor)
+
+    @property
+    def limit(self) -> int:
+        """The most processes that it may have."""
+        return min(self.runs, self.concurrent or MOST_PROCESSES)
+
+    @functools.cached_property
+    def all_stacks(self) -> list[Sequence[Simulation]]:
+        """A list of ``stacks``, which may be an iterator."""
+        return list(self.stacks)
+
+    @functools.cached_property
+    def experiments(self) -> list[Simulation]:
+        """The first experiment of each stack, without repetitions."""
+        return list({id(stack[0]): stack[0] for stack in self.all_stacks}.values())
+
+    @functools.cached_property
+    def program_parts(self) -> dict[str, Any]:
+        """The parts that may read or change variables of the calling program."""
+        return parts_of_program(self.experiments)
+
+    @functools.cached_property
+    def may_leave(self) -> bool:
+        """True if its settings allow several processes of this machine."""
+        most = min(self.limit, usable_cores())
+        if most < 2 or self.route == "process" or self.placement.threads or self.writes_to_url:
+            return False
+        return len(self.all_stacks) > 1 and all(map(can_leave, self.experiments))
+
+    @functools.cached_property
+    def room(self) -> Room:
+        """Its work and its room on this machine. The program must not notice that they are measured."""
+        most = min(self.limit, usable_cores())
+        if self.may_leave:
+            with contextlib.suppress(Exception), leave_no_trace(self._save_variables()):
+                return measure_room(self.all_stacks, most, self.reused)
+        return Room()
+
+    @functools.cached_property
+    def local_processes(self) -> int:
+        """How many processes of this machine it begins with; 0 if it begins in this one."""
+        with contextlib.suppress(Exception):  # from the program's objects
+            # Code that acts outside its variables first shows in this process whether it changes them too.
+            if self.may_leave and not self._save_variables().lasting:
+                return self.room.processes if self.room.seconds > local_capacity.WORTH else 0
+        return 0
+
+    def _save_variables(self) -> SavedVariables:
+        parts = self.program_parts.values()  # of which arrays of examples are only read
+        return SavedVariables([(part.loss, part.augment) if type(part) is Arrays else part for part in parts])
+
+    def may_use_cores(self, hardware: Hardware) -> bool:
+        """Return whether it can train in several processes without Ray, on this hardware."""
+        place = self.placement
+        if place.actors or hardware.share or _needs_ray(self) or hardware.device_of(place) == "cuda":
+            return False
+        return not (self.began_on == "any" and has_usable_gpu()) and self.may_leave
+
+
+class _Gpus(NamedTuple):
+    """The GPUs that a job can use, the fewest cores for each on any node, and how many a cluster can grow to."""
+
+    number: int
+    cores_each: float = 1.0
+    possible: float = 0
+
+
+class _Work(NamedTuple):
+    """A kind's rounds and their times; whether a run alone would choose a GPU, and whether its code may need one."""
+
+    rounds: float
+    times: RoundTimes
+    chooses_gpu: bool
+    needs_gpu: bool
+
+
+class _Fit(NamedTuple):
+    """What a GPU has shown: why the runs should avoid it, if so, and how many of their processes it holds."""
+
+    obstacle: str = ""
+    processes: int = 1
+
+
+def choose_hardware(job: ManyRuns) -> Hardware:
+    """Return the hardware for all runs of a job. With GPUs or on a cluster, say what it is and the most of it.
+
+    Raises:
+        ConfigError: the cluster can never hold a run.
+    """
+    if not job.runs:
+        return AS_PLACED
+    hardware = _with_limit(job, _choose_device(job))
+    device = hardware.device_of(job.placement)
+    if job.began_on in _WORDS and job.began_on != device:
+        text = (
+            f"Earlier runs trained on {_WORDS[job.began_on]}, and the others train on {_WORDS[device]}, which round "
+            "differently."
+        )
+        if job.asks_for_gpus or job.placement.device == "cpu" or job.share == 0:
+            notify(text)
+        else:
+            warnings.warn(
+                f"{text} To insist on GPUs, set placement.device=cuda.", PerformanceWarning, stacklevel=2
+            )
+    return hardware
+
+
+def _choose_device(job: ManyRuns) -> Hardware:
+    place = job.placement
+    is_asked = job.asks_for_gpus
+    if (
+        place.actors
+        or place.device == "cpu"
+        or (not is_asked and (portable_kernels.ACTIVE or job.began_on == "any"))
+    ):
+        return AS_PLACED
+    if job.share == 0 and not is_asked:
+        if has_usable_gpu():
+            notify("The runs train on the CPU, since sweep.gpus is 0.")
+        return Hardware("cpu")
+    gpus = _find_gpus(job)
+    if gpus.number and not job.share:
+        return _weigh_gpus(job, gpus)
+    if is_asked and job.route == "process":
+        return _in_this_process() if gpus.number else Hardware("cuda")
+    if job.share or (is_asked and _needs_ray(job)):  # Ray may start machines for it, or refuses it
+        return _on_ray(job, gpus, job.share or 1.0)
+    if is_asked or not gpus.possible:
+        return AS_PLACED  # runs that need a GPU say why there is none
+    if job.began_on != "cuda":
+        return _on_cpus("too few machines with free GPUs are running")
+    notify("Earlier runs trained on GPUs, so the job asks for one. For more, set placement.device=cuda.")
+    return _on_ray(job, _Gpus(1), 1.0)
+
+
+# ---- the GPUs ----------------------------------------------------------------------------------------------------
+
+
+def _find_gpus(job: ManyRuns) -> _Gpus:
+    """Return the GPUs that are there now. Machines that a cluster could add cost money, so they must be asked for."""
+    if not on_workers(job.placement):
+        ray = _joined_ray()
+        # In the user's own task or trial, other GPUs belong to other work.
+        is_worker = ray and ray.get_runtime_context().worker.mode == ray.WORKER_MODE
+        if job.route == "process" or (job.route == "either" and (is_worker or not has_usable_gpu())):
+            return _Gpus(int(has_usable_gpu()))
+        if not ray:
+            number = torch.cuda.device_count() if has_usable_gpu() else 0
+            return _Gpus(number, cores() / number) if number else _Gpus(0)
+    from raysim._actors.cluster import capacity, placement_groups  # import Ray
+
+    placement_groups.connect(job.placement)
+    nodes = [node for node in capacity.nodes() if node.get("GPU") and node.get("CPU")]
+    possible = capacity.room_for([{"GPU": 1}])
+    if not nodes:
+        return _Gpus(int(not _needs_ray(job)), possible=possible)
+    number = int(sum(node["GPU"] for node in nodes))
+    if possible > number and not job.asks_for_gpus:  # to wait for a busy GPU would start another machine
+        number = capacity.free_gpus()
+        number = 0 if job.asks_at_once and number < job.limit else number
+    return _Gpus(number, min(node["CPU"] / node["GPU"] for node in nodes), possible)
+
+
+def _needs_ray(job: ManyRuns) -> bool:
+    return job.route in ("ray", "tune") or on_workers(job.placement)
+
+
+@contextlib.contextmanager
+def borrow_ray(jobs: Sequence[ManyRuns]) -> Iterator[None]:
+    """At the end, stop a Ray that was started only to share the one GPU, since the program may start its own."""
+    is_asked = any(_needs_ray(job) or job.share or job.placement.actors for job in jobs)
+    may_stop = not (is_asked or _joined_ray())
+    try:
+        yield
+    finally:
+        if may_stop and (ray := _joined_ray()) and torch.cuda.device_count() == 1:
+            ray.shutdown()
+
+
+def _joined_ray() -> ModuleType | None:
+    ray = sys.modules.get("ray")
+    return ray if ray and ray.is_initialized() else None
+
+
+def count_shares(job: ManyRuns, kinds: list[Kind], number: int, cores_each: float) -> tuple[int, bool]:
+    """Return the processes for each of so many GPUs, or 0 if CPUs are faster; and whether a run alone takes one."""
+    gpus = _Gpus(number, cores_each)
+    width = min(job.limit, math.ceil(job.runs * len(job.all_stacks) / sum(map(len, job.all_stacks))))
+    # Ray fills one GPU before the next, so there must be work for every share.
+    wanted = min(math.ceil(width / gpus.number), job.limit // gpus.number, MOST_SHARING)
+    sharing = max(1, min(wanted, int(gpus.cores_each / job.placement.process_cpus)))
+    may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
+    if may_stay and sharing > 1:
+        # Ray's processes, which share a GPU, do not watch the program's variables.
+        must_stay = job.program_parts or any(sim.loggers for sim in job.experiments)
+        sharing = 1 if must_stay else min(sharing, job.local_processes or 1)
+    may_choose = not job.asks_for_gpus and job.began_on != "cuda"
+    works = measure_each(kinds, _estimate_work) if may_choose or (may_stay and sharing > 1) else []
+    if may_stay and sum(work.rounds * work.times.on_gpu for work in works) < local_capacity.WORTH:
+        sharing = 1
+    if may_choose and not _is_worth_gpus(job, works, gpus, width, sharing):
+        sharing = 0
+    return sharing, any(work.chooses_gpu for work in works)
+
+
+def _weigh_gpus(job: ManyRuns, gpus: _Gpus) -> Hardware:
+    """Return the hardware of a job that has found GPUs, and may choose its shares of them."""
+    kinds = find_kinds(job.all_stacks)
+    sharing, chooses_gpu = count_shares(job, kinds, gpus.number, gpus.cores_each)
+    may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
+    if not sharing:
+        notify("The runs train on the CPU: they have too little work for a GPU.")
+        return Hardware("cpu") if chooses_gpu else AS_PLACED
+    if job.began_on == "cpu" and not job.asks_for_gpus:
+        return _on_cpus("earlier runs trained on CPUs")
+    examine = functools.partial(_examine, kinds, job.seeds)
+    if sharing > 1 or not may_stay:
+        fit = _examine_on_worker(job, gpus, examine)
+        if not fit.obstacle and (fit.processes > 1 or not may_stay):
+            return _on_ray(job, gpus, 1 / max(1, min(sharing, fit.processes)))
+        if _needs_ray(job):
+            return _on_cpus(fit.obstacle)
+    obstacle = "" if job.asks_for_gpus else examine().obstacle
+    return _on_cpus(obstacle) if obstacle else _in_this_process()
+
+
+def _examine_on_worker(job: ManyRuns, gpus: _Gpus, examine: Callable[[], _Fit]) -> _Fit:
+    gpu_memory.empty_cache()  # what this process took for its estimates
+    try:
+        runner = PoolRunner(job.placement, _gpu_share(gpus, 1.0, 1))
+        with runner.active():
+            return runner.call(examine)
+    except Exception as error:  # the experiment cannot leave this process, or no GPU has become free
+        if not _needs_ray(job):
+            notify(f"The runs cannot train in other processes: {reason(error)}.")
+        elif job.asks_for_gpus:
+            raise
+        return _Fit(reason(error))
+
+
+def _gpu_share(gpus: _Gpus, share: float, most: int) -> Hardware:
+    """Return a share of a GPU with so few CPUs that no GPU is idle for lack of them. Ray counts four decimals."""
+    amounts = share, min(1.0, gpus.cores_each * share)
+    share, cpus = (max(1, math.floor(amount * 10_000)) / 10_000 for amount in amounts)
+    return Hardware("cuda", share, cpus, most)
+
+
+def _on_ray(job: ManyRuns, gpus: _Gpus, share: float) -> Hardware:
+    sharing = max(1, math.floor(1 / share + 1e-3))
+    allowed = max(gpus.number, gpus.possible) if job.asks_for_gpus else gpus.number
+    most = max(1, int(min(job.limit, allowed * sharing / max(1.0, share))))
+    used = math.ceil(most * max(1.0, share) / sharing)
+    where = count_text(used, "GPU")
+    if used < gpus.number:
+        where += f" of {gpus.number}"
+    elif used > gpus.number:
+        where = f"up to {where}"
+    notify(f"The runs train on {where}, in processes with {share:.2g} GPU each.")
+    return _gpu_share(gpus, share, most)
+
+
+def _in_this_process() -> Hardware:
+    number = torch.cuda.device_count()
+    which = f"one of {number} GPUs" if number > 1 else "the GPU"
+    notify(f"The runs train on {which} ({torch.cuda.get_device_name()}), in this process.")
+    return Hardware("cuda")
+
+
+def _on_cpus(why: str) -> Hardware:
+    advice = "Set placement.device=cuda to use GPUs."
+    notify(f"The runs train on the CPU, and no GPU is used: {why.rstrip('.')}. {advice}")
+    return Hardware("cpu")
+
+
+# ---- the number of processes -------------------------------------------------------------------------------------
+
+
+def _with_limit(job: ManyRuns, hardware: Hardware) -> Hardware:
+    """Return the hardware with the most processes that the job may use, and say that on a cluster."""
+    place = job.placement
+    is_cluster = place.address is not None or IN_JOB in os.environ
+    if not (place.actors or hardware.share or _needs_ray(job)):
+        if not job.may_use_cores(hardware) or not (most := job.local_processes):
+            return hardware
+        return replace(hardware, most=most, is_local=True)
+    if not is_cluster and (hardware.share or job.route == "tune"):  # Tune checks the machine itself
+        return replace(hardware, most=hardware.most or job.limit)
+    from raysim._actors.cluster import (  # import Ray
+        capacity,
+        local_ray,
+        placement_groups,
+        unreserved_placement,
+    )
+
+    placement_groups.connect(place)
+    bundles = hardware.bundles(place) * (job.seeds if place.actors else 1)
+    room = capacity.room_for(bundles)
+    # Such runs find seats for their actors without reserving any; see ``placement_groups.reserve``.
+    is_crowded = room < 1 and local_ray.started_here() and not place.gpus_per_actor
+    if place.actors and job.route != "tune" and (is_crowded or unreserved_placement.inherited_group()):
+        return hardware
+    if job.route != "tune":
+        placement_groups.require_room(place, bundles)
+    most = max(1, int(min(hardware.most or job.limit, room)))
+    if is_cluster or most > 1:
+        total = {kind: most * sum(bundle.get(kind, 0) for bundle in bundles) for kind in bundles[0]}
+        limit = "" if job.concurrent or most == 1 else " The field concurrent sets a lower limit."
+        notify(f"The job uses at most {capacity.describe_bundles([total])}.{limit}")
+    return replace(hardware, most=most)
+
+
+# ---- the work ----------------------------------------------------------------------------------------------------
+
+
+def _estimate_work(ready: Prepared, kind: Kind) -> _Work:
+    sim = ready.simulation
+    rows = kind.stacked * ready.cohort
+    times = estimate_round(ready.network, ready.setup.dataset, ready.shards, sim.local, rows, sim.execution)
+    chooses_gpu = ready.device == "cuda" or bool(ready.unused)
+    needs_gpu = written_for_gpu(sim) or (chooses_gpu and any(config.own_parts(sim)))
+    return _Work(kind.rounds, times, chooses_gpu, needs_gpu)
+
+
+def _is_worth_gpus(job: ManyRuns, works: list[_Work], gpus: _Gpus, width: int, sharing: int) -> bool:
+    """Return whether GPUs are faster than the cores that the job would use, with ``width`` stacks at once."""
+    if _needs_ray(job):
+        processes = threads = min(width * job.placement.process_cpus, gpus.number * gpus.cores_each)
+    else:
+        processes = min(width, job.local_processes or 1)
+        threads = job.placement.threads or min(usable_cores(), CORES * processes)
+    gain = 0.0
+    for rounds, times, *_ in works:
+        on_cpus = times.on_core / (threads if times.is_compiled else processes)
+        gain += rounds * (on_cpus - times.on_gpu / min(width, gpus.number * sharing))
+    return gain > 0 or any(work.needs_gpu for work in works)
+
+
+def _examine(kinds: list[Kind], seeds: int) -> _Fit:
+    """Try the runs on the GPU of this process."""
+    if not has_usable_gpu():
+        return _Fit(gpu_memory.why_none())
+    fits = measure_each(kinds, functools.partial(_examine_kind, seeds=seeds))
+    return min(fits, key=lambda fit: (not fit.obstacle, fit.processes), default=_Fit())
+
+
+def _examine_kind(ready: Prepared, kind: Kind, seeds: int) -> _Fit:
+    """A process needs the memory to hold the data, and to train the whole round of each of its stacks at once."""
+    sim = ready.simulation
+    parts = ready.setup.module, ready.network, ready.setup.dataset, ready.shards
+    obstacle = (
+        "" if ready.device == "cuda" else find_obstacle(sim, *parts, written_for_gpu(sim), find_rule_obstacle)
+    )
+    if obstacle or ready.network.facts.uncalled:  # only the user's function knows what it needs
+        return _Fit(obstacle)
+    sizes = ready.sizes
+    rows = kind.stacked * ready.cohort
+    # Four bytes each, for the output, what its layer saves, and its gradient.
+    activations = 12 * ready.network.activations() * max(rows * ready.batch, MEASURED)
+    kept = kind.stacked * ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
+    needed = 2 * sizes.data + (sizes.frozen + rows * sizes.training_client + activations + kept) / ROOM
+    free = gpu_memory.available()[0] + gpu_memory.CONTEXT  # this process will make room
+    return _Fit(processes=int(free / (gpu_memory.CONTEXT + seeds * needed)))

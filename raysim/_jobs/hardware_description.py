@@ -1,0 +1,61 @@
+"""What the runs of a sweep, study or search of regimes train on."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from raysim._coordinator.launch import needs_actor
+from raysim._core.placement import Placement
+
+if TYPE_CHECKING:
+    from raysim._experiment.simulation import Simulation
+
+
+@dataclass(frozen=True)
+class Hardware:
+    """What the runs of a job train on; ``hardware_choice.py`` chooses it.
+
+    Args:
+        device: that of all runs; "auto" leaves each its own.
+        share: GPUs that Ray reserves for each process; 0 if the job needs no Ray for GPUs.
+        cpus: CPUs that Ray reserves beside them, unless the placement has ``threads``.
+        most: the most processes that train at once; 0 if the runs start from this process.
+        is_local: they are on this machine, without Ray.
+    """
+
+    device: str = "auto"
+    share: float = 0.0
+    cpus: float = 1.0
+    most: int = 0
+    is_local: bool = False
+
+    def place_run(self, simulation: Simulation) -> Simulation:
+        """Return an experiment on this device."""
+        if self.device == "auto":
+            return simulation
+        return simulation.replaced(placement=replace(simulation.placement, device=self.device))
+
+    def bundle(self, placement: Placement) -> dict[str, float]:
+        """Return what Ray reserves for a process that trains."""
+        gpus = self.share or float(placement.device == "cuda")
+        return {"CPU": float(placement.threads or self.cpus), **({"GPU": gpus} if gpus else {})}
+
+    def bundles(self, placement: Placement) -> list[dict[str, float]]:
+        """Return what Ray reserves for one run or stack: for its process, or for its client actors."""
+        from raysim._actors.cluster import placement_groups  # imports Ray
+
+        return placement_groups.bundles(placement) if placement.actors else [self.bundle(placement)]
+
+    def device_of(self, placement: Placement) -> str:
+        """Return the kind of device on which runs with a placement train."""
+        return "cuda" if placement.gpus_per_actor or "cuda" in (self.device, placement.device) else "cpu"
+
+
+AS_PLACED = Hardware()
+"""Every run goes by its own placement."""
+
+
+def on_workers(placement: Placement) -> bool:
+    """Return whether runs without client actors train on a cluster."""
+    return not placement.actors and needs_actor(placement, None)

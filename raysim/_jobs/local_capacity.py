@@ -1,0 +1,127 @@
+"""Estimates the work of a job, and how many processes it is worth on this machine."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple, TypeVar
+
+import numpy as np
+
+from raysim._clients.hardware import allocator, memory_estimate
+from raysim._clients.hardware.gpu_choice import CORE_FLOPS, training_flops
+from raysim._clients.hardware.threads import threads
+from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+from raysim._coordinator.launch import with_absolute_paths
+from raysim._coordinator.preparation.memory_sizes import LIBRARIES
+from raysim._coordinator.preparation.peak_memory import footprint
+from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._coordinator.prepare import Prepared, prepare
+from raysim._core.common.equality import same
+from raysim._core.user_code import import_paths
+from raysim._experiment import config
+from raysim._experiment.simulation import Simulation
+from raysim.data.common.shared_cache import can_share
+
+WORTH = 10.0  # seconds of known work from which processes pay. On a fast core they take three to start
+ROUND = 1e-3  # seconds of an empty round on such a core
+STEP = 2e-4  # seconds of a client's step through torch's layers
+MEMORY_SHARE = 0.5  # of the machine's memory, for all processes together
+MOST_KINDS = 32  # kinds of stacks that are prepared
+
+T = TypeVar("T")
+Stacks = Sequence[Sequence[Simulation]]
+
+
+@dataclass
+class Kind:
+    """The stacks with the same sizes and code: one experiment, the runs in each stack, and the rounds of all."""
+
+    simulation: Simulation
+    stacked: int
+    rounds: float = 0
+
+
+def find_kinds(stacks: Stacks) -> list[Kind]:
+    """Return the kinds of a job's stacks; of very many, an even sample that has the rounds of all."""
+    experiments = {id(stack[0]): stack[0] for stack in stacks}  # a large job repeats a few objects
+    found: list[tuple[Any, Kind]] = []
+    for (name, stacked), number in Counter((id(stack[0]), len(stack)) for stack in stacks).items():
+        sim = experiments[name]
+        sizes = (
+            stacked,
+            sim.cohort,
+            sim.local.steps,
+            sim.local.epochs,
+            sim.local.batch_size,
+            sim.local.accumulate,
+        )
+        code = [part.where for part in config.own_parts(sim)], type(sim.rule), sim.execution, sim.loss
+        key = sizes, code, sim.local.keep_state, sim.model, sim.partition, sim.data
+        kind = next((kind for other, kind in found[-MOST_KINDS:] if same(key, other)), None)
+        if kind is None:
+            kind = Kind(sim, stacked)
+            found.append((key, kind))
+        kind.rounds += number * sim.rounds
+    step = len(found) // MOST_KINDS + 1
+    return [Kind(with_absolute_paths(k.simulation), k.stacked, step * k.rounds) for _, k in found[::-step]]
+
+
+def measure_each(kinds: list[Kind], measure: Callable[[Prepared, Kind], T]) -> list[T]:
+    """Prepare and measure each kind. The runs report errors and warnings, so those that fail are left out."""
+    results = []
+    with warnings.catch_warnings(), Reuse().active():
+        warnings.simplefilter("ignore")
+        for kind in kinds:
+            with contextlib.suppress(Exception), threads(kind.simulation.placement.threads):
+                results.append(measure(prepare(kind.simulation, try_rule=find_rule_obstacle), kind))
+    return results
+
+
+class Room(NamedTuple):
+    """The estimated seconds of a job on one core, and the processes that fit into memory; 0 unless two do."""
+
+    seconds: float = 0.0
+    processes: int = 0
+
+
+def measure_room(stacks: Stacks, most: int, reused: int) -> Room:
+    """Return the room for up to ``most`` processes, each of which keeps ``reused`` experiments."""
+    costs = measure_each(find_kinds(stacks), lambda ready, kind: _estimate_cost(ready, kind, reused))
+    if not costs:
+        return Room()
+    allocator.give_back()
+    number = int(min(most, MEMORY_SHARE * memory_estimate.physical() / max(size for _, size in costs)))
+    return Room(sum(seconds for seconds, _ in costs), number if number > 1 else 0)
+
+
+def can_leave(sim: Simulation) -> bool:
+    """Return whether an experiment may train on a worker. For a program's own parts, ``Guard`` decides."""
+    if sim.execution.form == "fastest":  # timings would choose another form on a busy machine
+        return False
+    if not (import_paths.is_command() and any(config.own_parts(sim))):
+        return True
+    from raysim._jobs.pool_worker import pickle_call  # imports Ray
+
+    try:
+        pickle_call(sim.run)
+    except Exception:
+        return False
+    return True
+
+
+def _estimate_cost(ready: Prepared, kind: Kind, reused: int) -> tuple[float, float]:
+    """Return the seconds of all stacks of a kind on one core, and the bytes of a process that trains one."""
+    local = ready.simulation.local
+    sizes_N = ready.shards.sizes_N
+    batch_N = np.minimum(sizes_N, local.examples_per_step or sizes_N)
+    flops = training_flops(ready.network, ready.setup.dataset)
+    step_N = batch_N * (flops / CORE_FLOPS) + STEP * (ready.form in ("loop", "own"))
+    seconds = ROUND + ready.cohort * float((local.steps_of(sizes_N) * step_N).mean())
+    kept = ready.shards.number * (ready.sizes.kept_client + ready.sizes.maybe_kept)
+    copies = 0 if can_share([ready.setup.dataset.x_train] * reused) else reused  # besides the one in use
+    further = min((kind.stacked - 1) * kept, memory_estimate.STACKED) + copies * ready.sizes.data
+    return kind.rounds * kind.stacked * seconds, sum(footprint(ready, 0)) - LIBRARIES + further

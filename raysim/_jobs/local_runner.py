@@ -1,0 +1,109 @@
+"""Runs a job on this machine. It moves to workers when they pay, and back if the user's code needs that."""
+
+from __future__ import annotations
+
+import signal
+import warnings
+from collections.abc import Callable, Hashable
+from dataclasses import replace
+from time import monotonic
+
+from raysim._actors.snapshot import snapshot
+from raysim._actors.snapshot.side_effect_guard import FailedOnWorker, Guard, MustStay, find_patch
+from raysim._coordinator import call_context
+from raysim._core.files.job_input_cache import Changed
+from raysim._core.user_code import import_paths
+from raysim._core.warning_categories import PerformanceWarning
+from raysim._jobs import local_capacity
+from raysim._jobs.event_reporting import notify
+from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_description import Hardware
+from raysim._jobs.runner import PoolRunner, Runner, T
+
+WARM_UP = 5.0  # seconds in which imports and compilation hide the pace of a job
+PROVEN_SLOW = 20.0  # seconds after which a search is expected to have many more stages
+
+
+class LocalRunner(PoolRunner):
+    """Without workers it acts as ``Runner``. It has them from the start if the hardware says so."""
+
+    def __init__(self, job: ManyRuns, hardware: Hardware) -> None:
+        super().__init__(job.placement, hardware, job.reused)
+        self.has_workers = False
+        self._job = job
+        self._may_move = True
+        self._handler = signal.getsignal(signal.SIGINT)
+        has_own_code = snapshot.has_own_code() and not import_paths.is_command()
+        self._guard = Guard(job.experiments) if has_own_code or job.program_parts else None
+        self._began = monotonic()
+        if hardware.most:
+            self._move_to_workers()
+
+    def _before_item(self) -> None:
+        if self._is_worth_moving():
+            self._move_to_workers()
+
+    def _is_worth_moving(self) -> bool:
+        seconds = monotonic() - self._began
+        if not self._may_move or seconds < WARM_UP or sum(len(batch.left) for batch in self._batches) < 2:
+            return False
+        if signal.getsignal(signal.SIGINT) != self._handler:
+            return False  # a run would remove the pool's handler at its end
+        return (
+            seconds > PROVEN_SLOW
+            or sum(batch.seconds_left() for batch in self._batches) > local_capacity.WORTH
+        )
+
+    def _move_to_workers(self) -> None:
+        self._may_move = False
+        try:
+            if not import_paths.is_command() and (name := find_patch()):
+                raise MustStay(f"your program has changed {name}")
+            if self._guard:
+                self._guard.require_movable()
+        except MustStay as why:
+            self._stay(why)
+            return
+        if most := self.hardware.most or self._job.room.processes:
+            notify(f"The runs train in up to {most} processes. The field concurrent sets a lower limit.")
+            self.hardware = replace(self.hardware, most=most, is_local=True)
+            self.has_workers = True
+            for batch in self._batches:
+                self._spread(batch)
+
+    def _stay(self, why: object) -> None:
+        self.has_workers = False
+        self._held.close()
+        text = f"The runs train in this process, one at a time, since {why}. Set concurrent=1 to accept that."
+        try:
+            warnings.warn(text, PerformanceWarning, stacklevel=2)
+        except UserWarning:  # a filter has made it an error, which a search would take for that of a run
+            notify(text)
+
+    def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
+        """See ``Runner``."""
+        if not self.has_workers:
+            self._await_turn()
+            return call_context.call_and_collect(function)
+        if not self._guard:
+            return super().call(function, affinity, name)
+        failure = ""
+        try:
+            return super().call(self._guard.wrap(function), affinity, name)
+        except (MustStay, Changed) as why:
+            if self.has_workers:
+                self._stay(str(why).partition(". ")[0])
+        except FailedOnWorker as error:
+            failure = str(error)
+        except call_context.JobStopped:  # another call may have brought the job back
+            pass
+        self._await_turn()
+        with call_context.defer_signals(), Runner(self.hardware).active():
+            result = call_context.call_and_collect(function)
+        if self.has_workers:
+            self._stay(f"{name} fails in other processes with {failure}")
+        return result
+
+    def count_free_workers(self) -> int:
+        """See ``Runner``."""
+        return super().count_free_workers() if self.has_workers else 0

@@ -1,0 +1,283 @@
+"""Makes the calls of a job's searches: in this process one after the other, or side by side on workers.
+
+A search is a plain function that asks for runs and waits for their results. With workers, each search is a coroutine
+(a greenlet), and one loop resumes it when its future is done. There is one thread, so searches need no locks.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import sys
+import threading
+import time
+import warnings
+from collections import deque
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+import greenlet
+
+from raysim._coordinator.call_context import JobStopped, call_and_collect
+from raysim._coordinator.listeners.events import interruptible
+from raysim._core.placement import Placement
+from raysim._jobs.hardware_description import AS_PLACED, Hardware
+from raysim._jobs.worker_pool import Call, Pool
+
+T = TypeVar("T")
+Item = TypeVar("Item")
+LOOKAHEAD = 128  # items that ``each`` begins beyond one for each worker, to bound its memory
+POLL_SECONDS = 0.1
+_CURRENT: contextvars.ContextVar[Runner | None] = contextvars.ContextVar("runner", default=None)
+
+
+class Runner:
+    """Runs everything in this process, in order.
+
+    Args:
+        hardware: what the runs train on.
+    """
+
+    has_workers = False
+
+    def __init__(self, hardware: Hardware = AS_PLACED) -> None:
+        self.hardware = hardware
+
+    def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
+        """Return the result of a function that trains. It may be pickled, and is repeated if its process is lost.
+
+        Args:
+            function: takes no arguments.
+            affinity: equal for calls that share their data. None for trials, which go first since others wait for them.
+            name: for messages.
+
+        Raises:
+            KeyboardInterrupt: the job was stopped.
+        """
+        return call_and_collect(function)
+
+    def each(self, search: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
+        """Return ``search(item)`` for each item. They begin in order, and their calls may overlap.
+
+        An error in one of them stops the job.
+        """
+        return [search(item) for item in items]
+
+    def wait_for(self, event: threading.Event) -> None:
+        """Wait for an event that an earlier search sets."""
+
+    def count_free_workers(self) -> int:
+        """Return how many further calls could begin on workers at once."""
+        return 0
+
+    def release(self) -> None:
+        """Give back all resources, until the next call."""
+
+    @contextlib.contextmanager
+    def active(self) -> Iterator[None]:
+        """Be the ``current_runner`` within the context, and release all resources at its end."""
+        token = _CURRENT.set(self)
+        try:
+            yield
+        finally:
+            _CURRENT.reset(token)
+            self.release()
+
+
+def current_runner() -> Runner:
+    """Return the runner of the job that this code works for; outside a job, one for this process."""
+    return _CURRENT.get() or Runner()
+
+
+@dataclass(eq=False)
+class _Batch:
+    """A call of ``each``, whose remaining items further coroutines can take at any time."""
+
+    search: Callable[[Any], Any]
+    left: deque[tuple[int, Any]]
+    size: int
+    results: dict[int, Any] = field(default_factory=dict)
+    errors: list[BaseException] = field(default_factory=list)
+    running: dict[int, Future[None]] = field(default_factory=dict)
+    end: Future[None] = field(default_factory=Future)
+    began: float = field(default_factory=time.monotonic)
+    context: contextvars.Context = field(default_factory=contextvars.copy_context)
+    settings: Any = field(default_factory=lambda: (warnings.filters, warnings.showwarning))
+
+    @property
+    def has_ended(self) -> bool:
+        return not self.running and bool(self.errors or not self.left)
+
+    def seconds_left(self) -> float:
+        begun = self.size - len(self.left)
+        return (time.monotonic() - self.began) * len(self.left) / max(1, begun)
+
+
+_POSITION: contextvars.ContextVar[tuple[tuple[_Batch, int], ...]] = contextvars.ContextVar(
+    "position", default=()
+)
+
+
+class PoolRunner(Runner):
+    """Runs calls on workers of Ray or of this machine, which start with the first; arguments as for ``RayPool``."""
+
+    has_workers = True
+
+    def __init__(self, placement: Placement, hardware: Hardware, reused: int = 1) -> None:
+        super().__init__(hardware)
+        self._placement = placement
+        self._reused = reused
+        self._held = contextlib.ExitStack()
+        self._pool: Pool[Any] | None = None
+        self._is_stopping = False
+        self._error: BaseException | None = None
+        self._loop = greenlet.getcurrent()
+        self._ready: deque[greenlet.greenlet] = deque()
+        self._batches: list[_Batch] = []
+        self._awaited: dict[threading.Event, Future[None]] = {}
+
+    def _create_pool(self) -> Pool[Any]:
+        from raysim._actors.cluster import driver_node, placement_groups  # import Ray
+        from raysim._jobs.local_workers import LocalPool
+        from raysim._jobs.ray_workers import RayPool
+
+        if self.hardware.is_local:
+            return LocalPool(self.hardware.most, self._reused)
+        placement_groups.connect(self._placement)
+        driver = self._held.enter_context(driver_node.serve_files())
+        return RayPool(self._placement, self.hardware, driver, self._reused)
+
+    def _open_pool(self) -> Pool[Any]:
+        if not (self._pool or self._is_stopping):
+            try:
+                self._pool = self._create_pool()
+            except Exception as error:  # a search would take it for the failure of one run
+                self._stop(error)
+            else:
+                self._held.callback(self._pool.close)
+                self._held.enter_context(interruptible(self._stop))
+        if self._is_stopping or not self._pool:
+            raise JobStopped
+        return self._pool
+
+    def _stop(self, error: BaseException | None = None) -> None:
+        self._error = self._error or error
+        self._is_stopping = True
+        if self._pool:
+            self._pool.stop()
+
+    def _await(self, future: Future[T]) -> T:
+        """A coroutine yields to the loop; the job itself runs the loop."""
+        settings = warnings.filters, warnings.showwarning  # these are global, but each search has its own
+        current = greenlet.getcurrent()
+        if current is not self._loop:
+            future.add_done_callback(lambda _: self._ready.append(current))
+            self._loop.switch()
+        while self._pool and not future.done():
+            try:
+                self._resume_searches(self._pool)
+                warnings.filters, warnings.showwarning = settings
+                if not future.done():
+                    self._pool.advance(0.0 if self._ready else POLL_SECONDS)
+            except BaseException as error:  # the pool has given up, or Ctrl-C was pressed again
+                if self._error:
+                    raise
+                self._stop(error)
+                self._pool.close()
+        warnings.filters, warnings.showwarning = settings
+        return future.result(0)
+
+    def _resume_searches(self, pool: Pool[Any]) -> None:
+        """Searches come before the pool, so that a free worker gets the next trial rather than a run that can wait."""
+        until = pool.now() + POLL_SECONDS
+        while pool.now() < until:
+            for event in [each for each in self._awaited if each.is_set() or self._is_stopping]:
+                self._awaited.pop(event).set_result(None)
+            if not self._ready:
+                return
+            self._ready.popleft().switch()
+
+    def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
+        """See ``Runner``."""
+        future = self._open_pool().submit(Call(function, affinity, name))
+        return self._await(future).unpack()
+
+    def count_free_workers(self) -> int:
+        """See ``Runner``."""
+        return self._pool.count_free() if self._pool else self.hardware.most
+
+    def wait_for(self, event: threading.Event) -> None:
+        """See ``Runner``."""
+        if self.has_workers and not event.is_set():
+            self._await(self._awaited.setdefault(event, Future()))
+        self._await_turn()
+
+    def _await_turn(self) -> None:
+        """Back in this process, go on in the order of ``Runner``, which the user's variables may show."""
+        for batch, position in () if self.has_workers else _POSITION.get():
+            while earlier := [each for each in batch.running if each < position]:
+                self._await(batch.running[max(earlier)])
+        if self._is_stopping:
+            raise JobStopped
+
+    def each(self, search: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
+        """See ``Runner``."""
+        left = deque(enumerate(items))
+        batch = _Batch(search, left, len(left))
+        self._batches.append(batch)
+        try:
+            if self.has_workers and batch.size > 1:
+                self._spread(batch)
+            else:
+                self._work_on(batch)
+            if not batch.has_ended:
+                self._await(batch.end)
+        finally:
+            self._batches.remove(batch)
+        if batch.errors:  # the others were stopped because of the first real one
+            raise min(batch.errors, key=lambda error: isinstance(error, KeyboardInterrupt))
+        return [batch.results[position] for position in range(batch.size)]
+
+    def _spread(self, batch: _Batch) -> None:
+        """Start coroutines for the remaining items."""
+
+        def work() -> None:
+            warnings.filters, warnings.showwarning = batch.settings
+            self._work_on(batch)
+
+        self._open_pool()
+        for _ in range(min(len(batch.left), self.hardware.most + LOOKAHEAD)):
+            coroutine = greenlet.greenlet(work, self._loop)
+            coroutine.gr_context = batch.context.copy()
+            self._ready.append(coroutine)
+
+    def _before_item(self) -> None:
+        """Here no run is in progress in this process, so a job can change where it trains."""
+
+    def _work_on(self, batch: _Batch) -> None:
+        while batch.left and not batch.errors:
+            self._before_item()
+            position, item = batch.left.popleft()
+            batch.running[position] = Future()
+            token = _POSITION.set((*_POSITION.get(), (batch, position)))
+            try:
+                self._await_turn()
+                batch.results[position] = batch.search(item)
+            except BaseException as error:
+                batch.errors.append(error)
+                if self._pool and batch.size > 1:
+                    self._stop()
+            finally:
+                _POSITION.reset(token)
+                batch.running.pop(position).set_result(None)
+            if batch.has_ended:
+                batch.end.set_result(None)
+
+    def release(self) -> None:
+        """See ``Runner``. Raises the error with which the pool has given up, or KeyboardInterrupt after a signal."""
+        self._pool = None
+        self._held.close()
+        if self._error or (self._is_stopping and sys.exc_info()[0] in (None, JobStopped)):
+            raise self._error or KeyboardInterrupt from None

@@ -1,0 +1,77 @@
+"""Runs a job of many runs. Sweeps, studies, regimes and papers all come here."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+
+from raysim._coordinator.invariants.findings import warn_of_broken_laws
+from raysim._coordinator.listeners.events import like_ctrl_c
+from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._core.placement import Placement
+from raysim._jobs.event_reporting import notify
+from raysim._jobs.hardware_choice import ManyRuns, borrow_ray, choose_hardware
+from raysim._jobs.hardware_description import Hardware
+from raysim._jobs.idle_workers import Width, advise_on_width
+from raysim._jobs.local_runner import LocalRunner
+from raysim._jobs.runner import PoolRunner, Runner
+
+CHECKED = 32
+"""The stacks of each search in which the user's parts are looked for."""
+
+
+@dataclass(frozen=True)
+class Search:
+    """A part of a job that proposes runs and stores their results, such as one method of a study.
+
+    Args:
+        work: what is known of its runs beforehand.
+        run: makes them, through the runner.
+        is_alone: no other search may run beside it, as with Ray Tune's loop.
+        width: that of its stages, if it has further ones.
+    """
+
+    work: ManyRuns
+    run: Callable[[Runner], object]
+    is_alone: bool = False
+    width: Width | None = None
+
+
+def run_searches(searches: Iterable[Search], on_start: Callable[[], None] | None = None) -> None:
+    """Run searches to their end. Those with the same placement share their hardware, and go on side by side.
+
+    ``on_start`` is called once it is clear that the hardware has room for them.
+
+    Raises:
+        ConfigError: the cluster has no room for them.
+        KeyboardInterrupt: on Ctrl-C or SIGTERM, after the runs in progress have written checkpoints.
+    """
+    groups: dict[Placement, list[Search]] = {}
+    due = []
+    for search in searches:
+        stacks, first = itertools.tee(search.work.stacks)
+        if search.work.runs:
+            due.append(itertools.islice(first, CHECKED))
+        groups.setdefault(search.work.placement, []).append(
+            replace(search, work=replace(search.work, stacks=stacks))
+        )
+    works = [ManyRuns.of_all([search.work for search in group]) for group in groups.values()]
+    with like_ctrl_c(), borrow_ray(works):
+        chosen = [choose_hardware(work) for work in works]  # any refusal comes before the first run
+        if on_start:
+            on_start()
+        warn_of_broken_laws(stack[0] for stack in itertools.chain(*due) if stack)
+        for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
+            runner = _create_runner(work, hardware)
+            for line in advise_on_width((search.width for search in group), work, hardware):
+                notify(line)
+            order = Runner() if any(search.is_alone for search in group) else runner
+            with runner.active(), Reuse(work.reused).active():
+                order.each(lambda search, runner=runner: search.run(runner), group)
+
+
+def _create_runner(work: ManyRuns, hardware: Hardware) -> Runner:
+    if hardware.most and not hardware.is_local:
+        return PoolRunner(work.placement, hardware, work.reused)
+    return LocalRunner(work, hardware) if work.may_use_cores(hardware) else Runner(hardware)

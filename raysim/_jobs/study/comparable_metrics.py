@@ -1,0 +1,177 @@
+"""What makes the metrics of experiments comparable: the same meaning, and the same rounds of evaluation."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import math
+import warnings
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+import torch
+
+from raysim._core.common.equality import same
+from raysim._core.interfaces import DataError, Loss
+from raysim._core.plugin import ConfigError
+from raysim._core.user_code.fingerprint import fingerprint
+from raysim._exchange.evaluation.metric import Metric, fit_metrics
+from raysim._experiment.simulation import Simulation, unsplit
+from raysim.metrics import R2, TopKAccuracy
+
+OF_THE_LOSS = ("loss", "data.loss", "data.standardize_y")
+"""The fields that make the loss another function."""
+
+# ---- meaning -------------------------------------------------------------------------------------------------------
+
+
+def is_of_loss(column: str) -> bool:
+    """Return whether a column is the experiment's loss, of any model on any examples."""
+    return "loss" in column.split("_")
+
+
+def fields_defining(column: str, by_function: bool) -> list[str]:
+    """Return the fields that say what a column means; ``by_function``: an evaluation function measures."""
+    fields = []
+    if is_of_loss(column) and (column.startswith("train_") or not by_function):
+        fields += OF_THE_LOSS
+    if is_of_loss(column) or column.endswith(("accuracy", "perplexity")):
+        fields.append("data.tokenizer")  # a language model's metrics count by the token
+    return fields
+
+
+class Meanings:
+    """Tells which of some experiments mean the same by a column.
+
+    Args:
+        experiments: by label.
+    """
+
+    def __init__(self, experiments: Mapping[str, Simulation]) -> None:
+        self._experiments = experiments
+        self._losses: dict[str, Loss | None] = {}
+
+    def differing_fields(self, column: str, labels: Collection[str]) -> list[str]:
+        """Return the fields that give a column more than one meaning among these experiments."""
+        first, *others = labels
+        by_function = all(self._experiments[label].evaluation.function is not None for label in labels)
+        fields = fields_defining(column, by_function)
+        return [path for path in fields if not all(self._agree(path, first, other) for other in others)]
+
+    def _agree(self, path: str, *labels: str) -> bool:
+        a, b = (_value_at(self._experiments[label], path) for label in labels)
+        if path == "loss" and (a is None) != (b is None):  # one may name the loss that the other's data bring
+            a, b = map(self._loss_of, labels)
+        elif a is _ABSENT or b is _ABSENT:  # other kinds of data, which the user has chosen to compare
+            return True
+        return same(a, b) or (type(a) is type(b) and fingerprint(a) == fingerprint(b))
+
+    def _loss_of(self, label: str) -> Loss | None:
+        if label not in self._losses:
+            self._losses[label] = self._experiments[label].loss
+            with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
+                warnings.simplefilter("ignore")  # the runs show these warnings
+                self._losses[label] = unsplit(self._experiments[label]).loss
+        return self._losses[label]
+
+
+_ABSENT = object()
+
+
+def _value_at(experiment: Simulation, path: str) -> Any:
+    return functools.reduce(lambda part, name: getattr(part, name, _ABSENT), path.split("."), experiment)
+
+
+def have_different_losses(experiments: Collection[Simulation]) -> bool:
+    """Return whether experiments that raysim evaluates itself name different losses."""
+    first, *others = experiments
+    return first.evaluation.function is None and any(not same(first.loss, other.loss) for other in others)
+
+
+def shared_metric(experiments: Collection[Simulation]) -> str | Metric | None:
+    """Return what can rank experiments with different losses.
+
+    That is a column that all of them have, else a metric that fits all of them and has to be added, else None.
+    """
+    if all(_has_accuracy(each.loss) for each in experiments):
+        return "accuracy"
+    first, *others = experiments
+    for metric in first.evaluation.metrics:
+        is_shared = all(metric in other.evaluation.metrics for other in others)
+        if is_shared and metric.of_cross_entropy(0.0) is None and not is_of_loss(metric.column):
+            return metric.column
+    with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # the runs show these warnings
+        return _fitting_metric(experiments)
+    return None
+
+
+def _has_accuracy(loss: Loss | None, outputs: int = 2, y_1: np.ndarray | None = None) -> bool:
+    """Return whether a loss counts hits for so many outputs and one example's targets; by default, a label."""
+    with contextlib.suppress(Exception):  # the loss needs another kind of target
+        y = torch.zeros(1, dtype=torch.int64) if y_1 is None else torch.from_numpy(np.array(y_1))
+        return loss is not None and loss.hits(torch.zeros(1, outputs), y) is not None
+    return False
+
+
+def _fitting_metric(experiments: Collection[Simulation]) -> str | Metric:
+    """Return a metric for classes or for numbers, whichever the data have.
+
+    Raises:
+        ConfigError: no metric fits.
+    """
+    datasets = [unsplit(each) for each in {type(each.loss): each for each in experiments}.values()]
+    if all(_has_accuracy(each.loss, each.outputs, each.y_test[:1]) for each in datasets):
+        return "accuracy"
+    metric = R2() if datasets[0].loss.outputs_per_class is False else TopKAccuracy(k=1)
+    for dataset in datasets:
+        fit_metrics([metric], dataset)
+    return metric
+
+
+def with_shared_metric(experiments: Mapping[str, Simulation]) -> dict[str, Simulation]:
+    """Return experiments with a metric that can rank them, if they have different losses and no such metric."""
+    every = list(experiments.values())
+    is_needed = have_different_losses(every) and all(each.evaluation.function is None for each in every)
+    shared = shared_metric(every) if is_needed else None
+    if not isinstance(shared, Metric) or not Meanings(experiments).differing_fields("loss", experiments):
+        return dict(experiments)
+    return {
+        label: each
+        if shared in each.evaluation.metrics
+        else each.replaced({"evaluation.metrics": (*each.evaluation.metrics, shared)})
+        for label, each in experiments.items()
+    }
+
+
+# ---- rounds of evaluation ------------------------------------------------------------------------------------------
+
+
+def with_same_evaluations(experiments: Mapping[str, Simulation]) -> dict[str, Simulation]:
+    """Return experiments of which those with equal ``rounds`` are evaluated in the same rounds.
+
+    Otherwise the one that is evaluated less often would seem to reach a target later. Another number of rounds shows
+    that a round is something else, such as one arrival; there the user's period stays.
+    """
+    periods: dict[int, tuple[int, int]] = {}
+    for each in experiments.values():
+        every, of_clients = periods.get(each.rounds, (0, 0))
+        periods[each.rounds] = (
+            math.gcd(every, each.evaluate_every),
+            math.gcd(of_clients, each.evaluation.every or 1),
+        )
+    return {label: with_evaluations(each, *periods[each.rounds]) for label, each in experiments.items()}
+
+
+def with_evaluations(experiment: Simulation, every: int, of_clients: int) -> Simulation:
+    """Return an experiment whose global model and clients are measured so often. Its patience lasts as many rounds."""
+    changes: dict[str, Any] = {}
+    if of_clients != (experiment.evaluation.every or 1):
+        changes["evaluation.every"] = of_clients
+    if every != experiment.evaluate_every:
+        factor = experiment.evaluate_every // every
+        stop = [replace(r, patience=r.patience * factor) if r.patience else r for r in experiment.stop]
+        changes |= {"evaluate_every": every, "stop": stop}
+    return experiment.replaced(changes) if changes else experiment

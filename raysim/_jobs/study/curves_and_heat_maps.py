@@ -1,0 +1,280 @@
+"""Curves and heat maps of a study."""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import pandas as pd
+from typing_extensions import Unpack
+
+from raysim._core.plugin import ConfigError
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.stopping import reason_in_brackets, why_over
+from raysim._jobs.study.conditions import Grid as Grid
+from raysim._jobs.study.panels import draw_grid
+from raysim._jobs.study.variants import HEAT_MAP, Panel
+from raysim._report import plots
+from raysim._report.bandwidth import BANDWIDTH, draw_times
+from raysim._report.figures.axis_range import GoodRange, ink_on
+from raysim._report.headline_metric import headlines
+from raysim._report.plot_options import Options, View
+from raysim._report.plots import literal
+from raysim._report.tables import Runs, has_diverged, require_column, summarise_runs
+from raysim._report.units import axis_label, direction, duration, scale, with_unit
+
+if TYPE_CHECKING:
+    from raysim._report.notebook_figure import Figure
+
+
+def ending(table: pd.DataFrame, simulation: Simulation | None = None, told: set[str] | None = None) -> str:
+    """Describe how a run ended in one line; with the experiment, also by a stop rule that was not ``told`` yet."""
+    last = table.iloc[-1]
+    values = [f"{name.replace('_', ' ')} {with_unit(name, float(last[name]))}" for name in headlines([table])]
+    outcome = "diverged" if has_diverged(table) else ", ".join(values) or "finished"
+    rows: list[Any] = table.to_dict("records")
+    why = why_over(simulation, rows) if simulation and not has_diverged(table) else ""
+    return f"{outcome}, {duration(float(last['seconds']))}" + reason_in_brackets(
+        why, int(last["round"]), set() if told is None else told
+    )
+
+
+def _require_target(columns: list[str], target: Mapping[str, float] | None) -> None:
+    if BANDWIDTH in columns and not target:
+        raise ConfigError(
+            "Against bandwidth, a study draws the time to its target. Give it one, such as study.target={loss: 2.0}."
+        )
+
+
+def drawn_columns(panels: Iterable[Panel], target: Mapping[str, float] | None) -> list[str]:
+    """Return the columns of the metrics that some panels name.
+
+    Raises:
+        ConfigError: a panel needs a target, and the study has none.
+    """
+    named = [column for panel in panels for column in (panel.metric, *panel.against) if column]
+    _require_target(named, target)
+    return [column for column in named if column not in (BANDWIDTH, HEAT_MAP)]
+
+
+def figure(
+    runs: Runs,
+    pairs: Sequence[tuple[str, str]],
+    variants: Sequence[str] = (),
+    target: Mapping[str, float] | None = None,
+    grid: Grid | None = None,
+    **options: Unpack[Options],
+) -> Figure:
+    """Draw a curve for each variant: the mean over seeds, with a band from the smallest to the largest value.
+
+    The legend says so. A band is neither a standard deviation nor a confidence interval: it widens with more seeds.
+
+    Args:
+        runs: metrics by variant.
+        pairs: vertical and horizontal column of each panel; against "bandwidth", it shows the time to the target.
+        variants: all of the study's, if some have no runs; a variant's place decides its colour.
+        target: the study's.
+        grid: its conditions, of which each gets its own panels.
+        options: scales, limits and labels (see ``View``).
+
+    Returns:
+        A figure without a window.
+
+    Raises:
+        ConfigError: no run has such a column, or an option does not fit.
+    """
+    curves = [pair for pair in pairs if pair[1] != BANDWIDTH]
+    _require_target([against for _, against in pairs], target)
+    for column in {c for pair in curves for c in pair}:
+        require_column(runs, column)
+    view = View.of(options)
+    view.require_fit(curves)
+    if not curves and view != View(title=view.title, labels=view.labels):
+        raise ConfigError(
+            "A panel against bandwidth takes a title and labels, but no scales, limits or axis labels."
+        )
+    lines = list(grid.variants if grid else runs)
+    order = list(dict.fromkeys([*variants, *lines]))
+    names = list(map(plots.typeset, view.names(lines)))
+    looks = {
+        v: plots.variant_style(order.index(v)) | {"label": name} for name, v in zip(names, lines, strict=True)
+    }
+
+    def draw(pair: tuple[str, str], panel: Any, condition: str = "") -> None:
+        shown = grid.under(condition, runs) if grid else runs
+        if shown and target and pair[1] == BANDWIDTH:
+            draw_times(panel, shown, target, [looks[variant] for variant in shown])
+        elif shown:
+            draw_curves(panel, shown, pair, [looks[variant] for variant in shown], view)
+
+    if grid:
+        return draw_grid(
+            grid, [functools.partial(draw, pair) for pair in pairs], view.title, band_caption(runs)
+        )
+    from raysim._report.notebook_figure import Figure  # imported late, because it takes half a second
+
+    out = Figure(figsize=(1.2 + 4.6 * len(pairs), 3.7), layout="constrained")
+    panels = list(out.subplots(1, len(pairs), squeeze=False)[0])
+    for panel, pair in zip(panels, pairs, strict=True):
+        draw(pair, panel)
+    # Use the legend of the panel with the most lines.
+    panels.sort(key=lambda panel: -len(panel.get_legend_handles_labels()[0]))
+    plots.add_titles(out, panels, names, view.title and plots.typeset(str(view.title)), band_caption(runs))
+    return out
+
+
+def draw_curves(
+    panel: Any, runs: Runs, pair: tuple[str, str], looks: Sequence[dict[str, Any]], view: View
+) -> None:
+    """Draw each variant's mean and band into a panel, whose vertical and horizontal column are ``pair``."""
+    metric, against = pair
+    means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
+    for turn, (look, (variant, tables)) in enumerate(zip(looks, runs.items(), strict=True)):
+        plots.draw_line(
+            panel, means[variant], against, metric, means, look, turn if "marker" in look else None
+        )
+        if len(tables) > 1:
+            _band(panel, tables, metric, against, means, look["color"])
+    plots.finish_panel(panel, means, against, [metric], view)
+    if direction(metric) == "max" and view.xlim is None and view.ylim is None:
+        plots.show_differences(panel, means, metric)
+
+
+def band_caption(runs: Runs) -> str:
+    """Return a caption that explains the figure's lines and bands; "" if there is no band."""
+    fewest, most = (pick(map(len, runs.values())) for pick in (min, max))
+    seeds = most if fewest == most else f"{fewest} to {most}"
+    return f"line: mean of {seeds} seeds; band: minimum to maximum" if most > 1 else ""
+
+
+def curve_data(runs: Runs, columns: Sequence[str]) -> pd.DataFrame:
+    """Return the figure's data: a row for each line and evaluated round, with mean, min and max over seeds.
+
+    Args:
+        runs: metrics by variant.
+        columns: metric columns, with the one on the vertical axis last.
+    """
+    parts = []
+    for variant, tables in runs.items():
+        part = over_seeds(tables, "mean").reindex(columns=list(dict.fromkeys(columns)))
+        part.insert(0, "run", variant)
+        if len(tables) > 1:
+            spread = {how: over_seeds(tables, how)[columns[-1]] for how in ("min", "max")}
+            part = part.assign(**{f"{columns[-1]}_{how}": values for how, values in spread.items()})
+            part["seeds"] = len(tables)
+        parts.append(part)
+    return pd.concat(parts, ignore_index=True)
+
+
+def _band(panel: Any, tables: list[pd.DataFrame], y: str, x: str, means: Any, colour: str) -> None:
+    """A band from the smallest to the largest value over seeds."""
+    mean, low, high = (over_seeds(tables, how) for how in ("mean", "min", "max"))
+    if y in mean and x in mean:
+        per_x, per_y = plots.unit_of(means, x)[0], plots.unit_of(means, y)[0]
+        xs, lows, highs = (np.asarray(v, float) for v in (mean[x], low[y], high[y]))
+        finite = np.isfinite(lows) & np.isfinite(highs)
+        if len(np.unique(xs[finite])) > 1:  # a single point has no width, nor has a rule that sends no bits
+            xs, lows, highs = xs[finite] / per_x, lows[finite] / per_y, highs[finite] / per_y
+            panel.fill_between(xs, lows, highs, color=colour, alpha=0.15, linewidth=0)
+
+
+def over_seeds(tables: list[pd.DataFrame], how: str) -> pd.DataFrame:
+    """Return the mean, min or max over seeds for each evaluation that all runs have.
+
+    If a stop rule ended a run between two evaluations, its extra final evaluation is left out.
+    """
+    rows = min(len(table) for table in tables)
+    shared = [c for c in tables[0].columns if all(c in table for table in tables)]
+    # Selecting columns would take most of the time, and seeds nearly always have the same.
+    alike = [table if table.columns.tolist() == shared else table[shared] for table in tables]
+    stack = np.stack([table.to_numpy(np.float64)[:rows] for table in alike])
+    round = stack[:, :, shared.index("round")]
+    apart = (round != round[0]).any(0)
+    if "loss" in shared:
+        apart &= np.isfinite(stack[:, :, shared.index("loss")]).all(0)
+    stack = stack[:, : int(apart.argmax()) if apart.any() else rows]
+    return pd.DataFrame(getattr(np, how)(stack, axis=0), columns=shared)
+
+
+def final(
+    runs: Runs, grid: Grid, metric: str, last: int = 1
+) -> tuple[pd.DataFrame, pd.DataFrame, pd.DataFrame]:
+    """Return mean, sample standard deviation and number of diverged runs over seeds: conditions by variants.
+
+    Args:
+        runs: metrics by label.
+        grid: conditions and variants.
+        metric: column of the metrics; runs that diverged have no final value.
+        last: the number of last evaluations whose mean is a final value.
+
+    Raises:
+        ConfigError: no run has such a column.
+    """
+    table = summarise_runs(runs, [metric], last=last).reindex([name for name, _, _ in grid.cells()])
+    shape = (len(grid.conditions), len(grid.variants))
+    table = table.reindex(columns=[metric, f"{metric}_sd", "diverged"])  # wall time has no deviation
+    parts = (table[name].to_numpy().reshape(shape) for name in table)
+    mean, sd, diverged = (pd.DataFrame(p, grid.conditions, grid.variants) for p in parts)
+    return mean, sd, diverged
+
+
+def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str], last: int = 1) -> Figure:
+    """Draw a heat map of means for each metric; grey cells diverged.
+
+    Bright cells are better, or larger if the direction of the metric is unknown. The colours leave out values that
+    are far worse than the rest.
+
+    Args:
+        runs: metrics by label.
+        grid: conditions and variants.
+        metrics: columns of the metrics, with a panel for each.
+        last: see ``final``.
+
+    Returns:
+        A figure without a window.
+    """
+    metrics = list(dict.fromkeys(metrics))
+    names = 0.075 * max(len(c) for c in grid.conditions), 0.075 * max(len(v) for v in grid.variants)
+    width, height = 1.2 + names[0] + 0.62 * len(grid.variants), 0.6 + names[1] + 0.3 * len(grid.conditions)
+    from raysim._report.notebook_figure import Figure  # imported late, because it takes half a second
+
+    out = Figure(figsize=(width * len(metrics), height), layout="constrained")
+    for panel, metric in zip(out.subplots(1, len(metrics), squeeze=False)[0], metrics, strict=True):
+        mean, _, diverged = final(runs, grid, metric, last)
+        divisor, unit = _scale(mean, metric)
+        shown = GoodRange.of(mean / divisor, direction(metric))
+        image = _draw_cells(panel, mean / divisor, shown, diverged.to_numpy() > 0)
+        shown.add_colour_bar(image, panel, literal(f"final {axis_label(metric, unit)}"), shrink=0.8)
+    return out
+
+
+def _draw_cells(panel: Any, mean: pd.DataFrame, shown: GoodRange, diverged: np.ndarray) -> Any:
+    values = np.ma.masked_invalid(mean.to_numpy(np.float64))
+    panel.set_facecolor("0.85")
+    image = panel.imshow(values, aspect="auto", **shown.colours())
+    panel.set_xticks(
+        range(mean.shape[1]),
+        map(plots.typeset, mean.columns),
+        rotation=40,
+        ha="right",
+        rotation_mode="anchor",
+    )
+    panel.set_yticks(range(mean.shape[0]), map(plots.typeset, mean.index))
+    panel.tick_params(length=0)
+    for (i, j), value in np.ndenumerate(values.filled(math.nan)):
+        text = shown.cell_text(value) if math.isfinite(value) else "diverged" if diverged[i, j] else "–"
+        look = {"color": ink_on(image, value), "size": 8 if math.isfinite(value) else 6}
+        panel.text(j, i, text, ha="center", va="center", **look)
+    return image
+
+
+def _scale(mean: pd.DataFrame, metric: str) -> tuple[float, str]:
+    return scale(metric, _largest(mean))
+
+
+def _largest(mean: pd.DataFrame) -> float:
+    values = np.abs(mean.to_numpy(np.float64))
+    return float(values[np.isfinite(values)].max(initial=0.0))

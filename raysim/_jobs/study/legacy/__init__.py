@@ -1,0 +1,1 @@
+"""Studies that earlier releases began."""

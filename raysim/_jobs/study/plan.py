@@ -1,0 +1,178 @@
+"""The plan of a study: its settings, and one cell for each label. ``planning.py`` makes it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from raysim._core.placement import Placement
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study import run_folders, validation
+from raysim._jobs.study.ablations import Derived
+from raysim._jobs.study.compared_runs import ComparedVariant
+from raysim._jobs.study.condition_conflicts import Overwrite
+from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.study_outline import StudyOutline
+from raysim._jobs.study.variants import Panel
+from raysim._report.run_scoring import At, window_of
+from raysim._report.units import Mode
+
+if TYPE_CHECKING:
+    from raysim.tuning import for_study
+
+PlannedRun = tuple[str, str, Simulation]
+"""A label, the name of the run's folder, and the experiment."""
+
+
+@dataclass(frozen=True)
+class StudySettings:
+    """What the user has asked for; see ``Study`` for most fields.
+
+    Args:
+        variants: the experiments by label, under their conditions.
+        seeds: None unless the user has written a number.
+        derived: the ablations, and the variants of the sensitivity.
+        predecessors: the settings that a shipped study had in earlier releases.
+    """
+
+    name: str
+    variants: Mapping[str, Simulation]
+    baseline: str
+    seeds: int | None = None
+    panels: tuple[Panel, ...] = (Panel(),)
+    columns: tuple[str, ...] = ()
+    grid: Grid | None = None
+    target: dict[str, float] | None = None
+    tune: dict[str, Any] | None = None
+    budget: dict[str, float] | None = None
+    concurrent: int | None = None
+    at: At | None = None
+    transpose: bool = False
+    derived: tuple[Derived, ...] = ()
+    predecessors: tuple[StudySettings, ...] = ()
+
+    @property
+    def layout(self) -> Grid:
+        """The grid, also for a study without conditions."""
+        return self.grid or Grid.without_conditions(self.variants)
+
+    @property
+    def overwrites(self) -> list[Overwrite]:
+        """Where conditions undo differences between the cells that the study still has."""
+        return [each for each in self.layout.overwrites if self.variants.keys() >= set(each.labels)]
+
+
+@dataclass(frozen=True)
+class Cell:
+    """A variant, an ablation or a value of a sensitivity, under one condition.
+
+    Args:
+        label: its name in the results.
+        variant: that name without the condition.
+        slug: the name of its runs' folders, without the seed.
+        compared: makes the experiment of each seed.
+        experiment: that of the first seed, as far as it is known.
+        origin: the label that an ablation or a sensitivity starts from, and how; None for a variant.
+    """
+
+    label: str
+    variant: str
+    slug: str
+    compared: ComparedVariant
+    experiment: Simulation
+    origin: tuple[str, Derived] | None = None
+
+    def folder_names(self, seeds: int) -> dict[int, str]:
+        """Return the name of each run's folder, by its seed."""
+        first = self.experiment.seed
+        return {seed: f"{self.slug}-{seed}" for seed in range(first, first + seeds)}
+
+    def places(self, root: Path | str | None, seeds: int) -> list[Path | str]:
+        """Return the folders of its runs; there are none if the study has no folder."""
+        if not root:
+            return []
+        return [run_folders.inside(root, name) for name in self.folder_names(seeds).values()]
+
+    def list_runs(self, seeds: int, pilots_on: Placement | None = None) -> list[PlannedRun]:
+        """Return its runs. A length that is not known yet takes a pilot run."""
+        names = self.folder_names(seeds)
+        return [(self.label, name, self.compared.experiment(seed, pilots_on)) for seed, name in names.items()]
+
+
+@dataclass(frozen=True)
+class StudyPlan:
+    """What a study will run. Running it gives another plan, whose cells have their chosen values and lengths.
+
+    Args:
+        settings: those that are in force.
+        cells: by label, first the variants and then what is derived from them.
+        tuning: the searches that choose the values, which own their trials; None if nothing is tuned.
+        stored: the folder whose runs are reused, if there is one.
+        notices: lines that tell the user how that folder has changed the plan.
+        default_seeds: the seeds of each cell, unless the settings have a number.
+    """
+
+    settings: StudySettings
+    cells: Mapping[str, Cell]
+    tuning: for_study.StudyTuning | None = None
+    stored: Path | str | None = None
+    notices: tuple[str, ...] = ()
+    default_seeds: int = 1
+
+    @property
+    def seeds(self) -> int:
+        """The number of compared runs in each cell."""
+        return self.settings.seeds or self.default_seeds
+
+    @property
+    def at(self) -> At:
+        """Which value of a run counts."""
+        return self.tuning.at if self.tuning else self.settings.at or "last"
+
+    def variants(self) -> dict[str, Simulation]:
+        """Return the experiments by label, without ablations and sensitivity."""
+        return {label: cell.experiment for label, cell in self.cells.items() if cell.origin is None}
+
+    def variant_names(self) -> dict[str, str]:
+        """Return the variant of each label, without its condition."""
+        return {label: cell.variant for label, cell in self.cells.items()}
+
+    def variant_order(self) -> list[str]:
+        """Return each variant's name once; its place decides its colour."""
+        return list(dict.fromkeys(cell.variant for cell in self.cells.values()))
+
+    def family(self, label: str) -> list[Cell]:
+        """Return a cell, followed by those of its ablations and sensitivity."""
+        if not self.settings.derived:
+            return [self.cells[label]]
+        derived = [cell for cell in self.cells.values() if cell.origin and cell.origin[0] == label]
+        return [self.cells[label], *derived]
+
+    def list_runs(self, pilots_on: Placement | None = None) -> list[PlannedRun]:
+        """Return the compared runs of all cells."""
+        return [run for cell in self.cells.values() for run in cell.list_runs(self.seeds, pilots_on)]
+
+    def outline(self) -> StudyOutline:
+        """Return what the study's folder records of the plan."""
+        settings = self.settings
+        return StudyOutline(
+            name=settings.name,
+            variants=settings.layout.variants,
+            baseline=settings.baseline,
+            conditions=settings.layout.conditions,
+            axes=dict(settings.layout.axes),
+            derived=tuple(each.name for each in settings.derived),
+            seeds=self.seeds,
+            metric=next((panel.metric for panel in settings.panels), None),
+            target=settings.target,
+            last=window_of(self.at) or 1,
+            best_by=self.best_round_metric(),
+        )
+
+    def best_round_metric(self) -> tuple[str, Mode] | None:
+        """Return the column and direction that choose each run's best round, unless tuning chooses the round."""
+        if self.settings.at != "best" or self.tuning is not None:
+            return None
+        return validation.column_for_best(self.settings.panels[0].metric, self.variants().values())

@@ -1,0 +1,367 @@
+"""Makes the plan of a study from its settings and its folder. Only this step knows of earlier releases."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from raysim._coordinator.legacy.reused_runs import is_up_to_release_7
+from raysim._core.common.equality import same
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import ResultWarning
+from raysim._exchange.rule import Rule
+from raysim._experiment import config
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.file_io import entries
+from raysim._jobs.event_reporting import notify
+from raysim._jobs.study import budgets, comparable_metrics, run_folders
+from raysim._jobs.study.ablations import Derived
+from raysim._jobs.study.compared_runs import ComparedVariant
+from raysim._jobs.study.condition_conflicts import Overwrite, warn_of_overwrites
+from raysim._jobs.study.legacy import studies
+from raysim._jobs.study.plan import Cell, StudyPlan, StudySettings
+from raysim._jobs.study.study_outline import read_outline
+from raysim._jobs.study.variants import require_few
+from raysim._report.tables import Runs
+from raysim._report.units import count_text
+from raysim.rules.aliases import ALIASES
+
+if TYPE_CHECKING:
+    from raysim.tuning import for_study
+
+TUNED_SEEDS = 15
+"""The default of a tuned study. After all its trials, these runs cost little and decide much."""
+
+
+def draft_plan(settings: StudySettings) -> StudyPlan:
+    """Return the plan as far as it is known without a folder and without reading data.
+
+    Raises:
+        ConfigError: the settings have a mistake, which thus shows before any tuning.
+    """
+    tuning = _new_tuning(settings)
+    if tuning is not None:
+        settings = replace(settings, target=tuning.target, budget=tuning.budget)
+    plan = _build_plan(settings, tuning, _comparable_variants(settings), earlier={})
+    plan.best_round_metric()
+    return plan
+
+
+def plan_study(settings: StudySettings, stored: Path | str | None = None) -> StudyPlan:
+    """Return the plan to run or to read. Nothing is written.
+
+    Args:
+        settings: what the user has asked for.
+        stored: the folder whose runs are reused. What an earlier release began there goes on in the same way, with a
+            warning if that was wrong.
+
+    Raises:
+        ConfigError: a condition makes two variants equal, and the folder was not begun with them.
+    """
+    _check_conditions(settings, stored)
+    _warn_of_labels_alone(settings)
+    notices = []
+    if stored is not None and (begun := _find_predecessor(settings, stored)):
+        settings = replace(
+            settings, variants=begun.variants, panels=begun.panels, columns=begun.columns, tune=None
+        )
+        notices.append(
+            f"An earlier release began the study in {stored} with other settings, which are kept. For the "
+            "current settings, use --fresh or another --folder."
+        )
+    tuning = _new_tuning(_without_unused_spaces(settings))
+    variants = _comparable_variants(settings)
+    if tuning is None:  # else the winners get it
+        variants = comparable_metrics.with_shared_metric(variants)
+    if stored is None:
+        return _build_plan(settings, tuning, variants, earlier={})
+    plan = _plan_as_begun(settings, tuning, variants, stored)
+    if settings.seeds is None and plan.default_seeds > 1 and _is_of_release(stored):
+        slugs = [cell.slug for cell in plan.cells.values()]
+        plan = replace(plan, default_seeds=studies.count_released_seeds(stored, slugs))
+    elif (
+        settings.seeds is None and tuning and not _is_open_ended(tuning) and (outline := read_outline(stored))
+    ):
+        plan = replace(plan, default_seeds=outline.seeds or 1)  # release 0.8 gave such a study one
+    if tuning and plan.default_seeds != TUNED_SEEDS:
+        notices.append(
+            f"The study in {stored} keeps its {count_text(plan.seeds, 'seed')}. "
+            f"A new one has {TUNED_SEEDS}; for those, add --seeds {TUNED_SEEDS}."
+        )
+    return replace(plan, stored=stored, notices=tuple(notices))
+
+
+def edit_plan(plan: StudyPlan, settings: StudySettings) -> StudyPlan:
+    """Return a plan with other settings. A variant that is still the plan's own experiment keeps its cells."""
+    planned = plan.variants()
+    kept = {label for label, each in settings.variants.items() if each is planned.get(label)}
+    given = {**settings.variants, **{label: plan.settings.variants[label] for label in kept}}
+    settings = replace(settings, variants=given)
+    known = {cell.label: cell for label in kept for cell in plan.family(label)}
+    compared = {label: ComparedVariant(each) for label, each in given.items()}
+    return replace(plan, settings=settings, cells=_build_cells(settings, compared, known))
+
+
+def _check_conditions(settings: StudySettings, stored: Path | str | None) -> None:
+    """Refuse conditions under which a study would compare copies, and warn of those that undo only some differences."""
+    erased = next((each for each in settings.overwrites if _leaves_copies(each, settings)), None)
+    if erased is not None:
+        finding = f"{erased.describe()} So both are the same experiment under it."
+        # Runs that were submitted one by one have only been warned of, so they must open too.
+        if stored is None or not (_has_runs(settings, erased.labels, stored) or _is_of_release(stored)):
+            raise ConfigError(f"{finding} {erased.advise()}")
+        warnings.warn(
+            f"The study in {stored} goes on as it was begun, but its comparison is wrong. {finding} "
+            f"{erased.advise()} Then compute it again with --fresh (in Python: fresh=True).",
+            ResultWarning,
+            stacklevel=1,
+        )
+    else:
+        warn_of_overwrites(settings.overwrites)
+
+
+def _warn_of_labels_alone(settings: StudySettings) -> None:
+    """Warn if a variant is a copy of another, and is only labelled with the name of another rule."""
+    rules = {name: alias.rule for name, alias in ALIASES.items()} | config.classes(Rule)
+    for label, own in settings.variants.items():
+        rule = rules.get(label)
+        if not rule or (type(own.rule) is rule and not (label in ALIASES and ALIASES[label].server)):
+            continue
+        if twin := next((k for k, each in settings.variants.items() if k != label and same(each, own)), None):
+            warnings.warn(
+                f"The variants {label!r} and {twin!r} are the same experiment, since a label changes nothing. Write "
+                f"{label}: {{rule: {label}}}.",
+                ResultWarning,
+                stacklevel=1,
+            )
+            return
+
+
+def _leaves_copies(overwrite: Overwrite, settings: StudySettings) -> bool:
+    """Return whether nothing tells two cells apart, although their condition is no control."""
+    first, second = overwrite.labels
+    spaces = (settings.tune or {}).get("variants", {})
+    if overwrite.is_removal or not same(spaces.get(first), spaces.get(second)):
+        return False
+    return same(settings.variants[first].replaced(name=""), settings.variants[second].replaced(name=""))
+
+
+def _has_runs(settings: StudySettings, labels: Sequence[str], stored: Path | str) -> bool:
+    """Return whether a folder holds the first runs of these labels, as the settings have them."""
+    variants = _comparable_variants(settings)
+    return all(
+        run_folders.holds(run_folders.inside(stored, f"{slug}-{variants[label].seed}"), variants[label])
+        for label, slug in run_folders.slugs(list(labels)).items()
+    )
+
+
+def _new_tuning(settings: StudySettings) -> for_study.StudyTuning | None:
+    if settings.tune is None:
+        return None
+    from raysim.tuning import for_study
+
+    return for_study.StudyTuning(
+        settings.name, settings.tune, target=settings.target, budget=settings.budget, grid=settings.grid
+    )
+
+
+def _without_unused_spaces(settings: StudySettings) -> StudySettings:
+    """Return the settings without the search spaces of variants that the user has removed."""
+    if settings.tune is None:
+        return settings
+    spaces = {
+        label: own for label, own in settings.tune.get("variants", {}).items() if label in settings.variants
+    }
+    return replace(settings, tune=settings.tune | {"variants": spaces})
+
+
+def _comparable_variants(settings: StudySettings) -> dict[str, Simulation]:
+    """Return the given experiments within the budget; with a target, they are evaluated in the same rounds."""
+    variants = settings.variants
+    if settings.target:
+        variants = comparable_metrics.with_same_evaluations(variants)
+    return budgets.all_within(variants, settings.budget)
+
+
+def _build_plan(
+    settings: StudySettings,
+    tuning: for_study.StudyTuning | None,
+    variants: Mapping[str, Simulation],
+    earlier: Mapping[str, Any],
+) -> StudyPlan:
+    """Return the plan that tunes and runs these variants; those in ``earlier`` go on as an earlier release began."""
+    if tuning is not None:
+        tuning.prepare(variants, earlier)
+    compared = {
+        label: ComparedVariant(each, fits_length=label not in earlier) for label, each in variants.items()
+    }
+    plan = StudyPlan(settings, _build_cells(settings, compared, known={}), tuning)
+    if tuning is not None:
+        plan = replace(plan, default_seeds=TUNED_SEEDS)
+    require_few("This study", len(plan.cells), plan.seeds)
+    return plan
+
+
+def _is_open_ended(tuning: for_study.StudyTuning) -> bool:
+    """Return whether some search is limited neither by a number of trials nor by a grid."""
+    from raysim.tuning import spaces
+
+    definitions = [sweep.definition for sweep in tuning.sweep.variants.values()]
+    return any(
+        each.block.is_open_ended and isinstance(space, spaces.Range)
+        for each in definitions
+        for space in each.spaces.values()
+    )
+
+
+def _build_cells(
+    settings: StudySettings, variants: Mapping[str, ComparedVariant], known: Mapping[str, Cell]
+) -> dict[str, Cell]:
+    """Return the cells of the variants and of what is derived from them; those that are known stay as they are."""
+    layout = settings.layout
+    names = {label: variant for label, _, variant in layout.cells()}
+    origins = {
+        layout.label(derived.name, condition): (start, derived)
+        for condition, derived in itertools.product(layout.conditions, settings.derived)
+        if (start := layout.label(derived.of, condition)) in variants
+    }
+    cells: dict[str, Cell] = {}
+    for label, slug in run_folders.slugs([*variants, *origins]).items():
+        if label in known:
+            cells[label] = known[label]
+        elif label in origins:
+            start, derived = origins[label]
+            compared = _derive_variant(cells[start].compared, derived, settings)
+            cells[label] = Cell(label, derived.name, slug, compared, compared.written, origin=origins[label])
+        else:
+            compared = variants[label]
+            cells[label] = Cell(label, names.get(label, label), slug, compared, compared.written)
+    return cells
+
+
+def _derive_variant(start: ComparedVariant, derived: Derived, settings: StudySettings) -> ComparedVariant:
+    return replace(start, written=budgets.within(derived.experiment(start.written), settings.budget))
+
+
+# ---- once the values are chosen ------------------------------------------------------------------------------------
+
+
+def complete_cells(plan: StudyPlan, labels: Sequence[str]) -> dict[str, Cell]:
+    """Return the cells of some variants and their families, with chosen values, lengths and folders.
+
+    The searches of these variants must have ended. A length under a budget may take a pilot run.
+    """
+    cells = {}
+    for label, chosen in _with_chosen_values(plan, labels).items():
+        for cell in plan.family(label):
+            compared = chosen
+            if cell.origin is not None:
+                compared = _derive_variant(chosen, cell.origin[1], plan.settings)
+            cells[cell.label] = _complete_cell(plan, cell, compared)
+    if plan.stored is not None:
+        runs = [run for cell in cells.values() for run in cell.list_runs(plan.seeds)]
+        run_folders.warn_of_earlier(plan.stored, runs)
+    return cells
+
+
+def _with_chosen_values(plan: StudyPlan, labels: Sequence[str]) -> dict[str, ComparedVariant]:
+    variants = {label: plan.cells[label].compared for label in labels}
+    if plan.tuning is None or not labels:
+        return variants
+    winners = {label: plan.tuning.winner(label) for label in labels}
+    measured = comparable_metrics.with_shared_metric({**plan.settings.variants, **winners})
+    return {
+        label: replace(
+            variant,
+            written=measured[label] if variant.fits_length else winners[label],
+            end=plan.tuning.end_at_best_round(label),
+        )
+        for label, variant in variants.items()
+    }
+
+
+def _complete_cell(plan: StudyPlan, cell: Cell, compared: ComparedVariant) -> Cell:
+    """Return a cell with its lengths, and with folders that hold no runs with other values."""
+    slug = cell.slug
+    if plan.stored is not None:
+        slug = compared.find_runs(plan.stored, slug, plan.seeds, may_move=plan.tuning is not None)
+    if lengths := compared.find_lengths(plan.seeds):
+        rounds = " or ".join(f"{each:,}" for each in lengths)
+        line = f'"{cell.label}" has {rounds} rounds within its budget.'
+        if compared.was_fitted:
+            line += " Noise and schedules are planned for them."
+        notify(line)
+    return replace(cell, slug=slug, compared=compared, experiment=compared.experiment(compared.written.seed))
+
+
+# ---- folders of earlier releases -----------------------------------------------------------------------------------
+
+
+def _is_of_release(stored: Path | str) -> bool:
+    """Return whether a release up to 0.7 made a compared run or a trial in a study's folder."""
+    if studies.released_runs(stored):
+        return True
+    if run_folders.TUNING not in entries(stored):
+        return False
+    from raysim.tuning import sweep_folder
+
+    tuning = run_folders.inside(stored, run_folders.TUNING)
+    for name in entries(tuning):
+        with contextlib.suppress(ConfigError), warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # damage is reported when the sweep is read
+            sweep = sweep_folder.Folder(run_folders.inside(tuning, name))
+            if sweep.exists and any(is_up_to_release_7(run.format) for run in sweep.runs()):
+                return True
+    return False
+
+
+def _find_predecessor(settings: StudySettings, stored: Path | str) -> StudySettings | None:
+    """Return the earlier settings of a shipped study, if the folder was begun with them."""
+    if not settings.predecessors or run_folders.TUNING in entries(stored):
+        return None
+    if settings.tune is None and run_folders.fits(stored, draft_plan(settings).list_runs()):
+        return None
+    for predecessor in settings.predecessors:
+        if run_folders.fits(stored, draft_plan(predecessor).list_runs()):
+            return predecessor
+    if settings.tune is not None:
+        # Untuned runs with other settings are refused, before any time goes into tuning.
+        for _, name, simulation in draft_plan(settings.predecessors[0]).list_runs():
+            if run_folders.has_run(place := run_folders.inside(stored, name)):
+                run_folders.require_same(simulation, place)
+    return None
+
+
+def _plan_as_begun(
+    settings: StudySettings,
+    tuning: for_study.StudyTuning | None,
+    variants: dict[str, Simulation],
+    stored: Path | str,
+) -> StudyPlan:
+    """Return the plan in which the variants that a release up to 0.6 began run as they are written."""
+    written = {label: studies.as_written(each, settings.budget) for label, each in settings.variants.items()}
+    faults: list[str] = []
+    if tuning is None:
+        earlier = studies.untuned_variants(stored, written, variants, settings.seeds or 1)
+        faults += itertools.chain.from_iterable(earlier.values())
+    else:
+        earlier = tuning.begun_earlier(run_folders.inside(stored, run_folders.TUNING), list(variants))
+        for label in earlier:
+            faults += studies.faults_of_tuned(written[label], variants[label], settings.target)
+    plan = _build_plan(settings, tuning, variants | {label: written[label] for label in earlier}, earlier)
+    if tuning is not None:
+        faults += itertools.chain.from_iterable(tuning.faults.values())
+    studies.warn_of_faults(f"study in {stored}", faults)
+    return plan
+
+
+def warn_of_corrections(plan: StudyPlan, runs: Runs, corrections: Callable[[bool], list[str]]) -> None:
+    """Warn if the release that made these runs printed another verdict on them."""
+    if plan.stored is not None:
+        names = [f"{plan.cells[label].slug}-{tables[0].attrs['seed']}" for label, tables in runs.items()]
+        studies.warn_of_verdict(plan.stored, names, corrections)

@@ -1,0 +1,111 @@
+"""The results of a study, and the report that is built from them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+import pandas as pd
+
+from raysim._core.plugin import ConfigError
+from raysim._jobs.study import caveats as remarks
+from raysim._jobs.study.comparable_metrics import Meanings
+from raysim._jobs.study.condition_conflicts import first_of_each_kind
+from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.plan import StudyPlan
+from raysim._jobs.study.planning import warn_of_corrections
+from raysim._jobs.study.study_figures import draw_panels
+from raysim._jobs.study.study_tables import StudyTables
+from raysim._jobs.study.variants import Panel
+from raysim._report.plot_options import Options
+
+if TYPE_CHECKING:
+    from raysim._report.notebook_figure import Figure
+
+
+@dataclass(frozen=True)
+class StudyResults:
+    """A plan with the runs that it has so far.
+
+    Args:
+        plan: with the chosen values and the lengths of these runs.
+        runs: the metrics of the variants by label, with a table for each seed.
+        derived_runs: those of ablations and sensitivity.
+        remarks: sentences on what the runs depend on.
+        meanings: tells which runs can be compared by a column. It is kept since it may have to read data.
+    """
+
+    plan: StudyPlan
+    runs: dict[str, list[pd.DataFrame]] = field(default_factory=dict)
+    derived_runs: dict[str, list[pd.DataFrame]] = field(default_factory=dict)
+    remarks: tuple[str, ...] = ()
+    meanings: Meanings | None = None
+
+    def require_runs(self) -> dict[str, list[pd.DataFrame]]:
+        """Return the runs of the variants, or refuse a study that has none."""
+        if not self.runs:
+            raise ConfigError("This study has not run yet. Call its run() first.")
+        return self.runs
+
+
+def collect_results(plan: StudyPlan, every_run: dict[str, list[pd.DataFrame]]) -> StudyResults:
+    """Return the results of a plan, given the metrics of its cells by label."""
+    runs = {label: tables for label, tables in every_run.items() if plan.cells[label].origin is None}
+    variants = {label: plan.cells[label].compared for label in runs}
+    is_cut = plan.tuning is not None and plan.tuning.at == "best"
+    overwritten = [each.describe() for each in first_of_each_kind(plan.settings.overwrites)]
+    results = StudyResults(
+        plan=plan,
+        runs=runs,
+        derived_runs={label: tables for label, tables in every_run.items() if label not in runs},
+        remarks=(*overwritten, *remarks.on_study(runs, variants, plan.settings.target, is_cut)),
+        meanings=Meanings({label: plan.cells[label].compared.written for label in every_run}),
+    )
+    warn_of_corrections(plan, runs, lambda is_older: build_tables(results).corrections(is_older))
+    return results
+
+
+def build_tables(results: StudyResults, panels: tuple[Panel, ...] | None = None) -> StudyTables:
+    """Return the source of all tables, figures and files; ``panels`` replace the study's."""
+    runs = results.require_runs()
+    plan = results.plan
+    settings = plan.settings
+    tuning = plan.tuning
+    variants = {label: cell.compared.written for label, cell in plan.cells.items()}
+    every_run = runs | results.derived_runs
+    folders = {
+        label: tuple(f"{cell.slug}-{table.attrs.get('seed')}" for table in every_run[label])
+        for label, cell in plan.cells.items()
+        if label in every_run
+    }
+    return StudyTables(
+        name=settings.name,
+        variants=variants,
+        every_run=every_run,
+        seeds=plan.seeds,
+        panels=panels or settings.panels,
+        columns=settings.columns,
+        layout=settings.grid or Grid.without_conditions(runs),
+        target=settings.target,
+        budget=settings.budget,
+        baseline=settings.baseline,
+        tuning=tuning.luck if tuning else None,
+        further=lambda: [tuning.chosen_values()] if tuning else [],
+        meanings=results.meanings or Meanings(variants),
+        tuned_by=tuning.metric if tuning else None,
+        at=plan.at,
+        remarks=results.remarks,
+        transpose=settings.transpose,
+        derived=settings.derived,
+        order=plan.variant_order(),
+        best_by=plan.best_round_metric(),
+        folders=folders,
+    )
+
+
+def draw_figure(
+    results: StudyResults, panels: tuple[Panel, ...] | None = None, options: Options | None = None
+) -> Figure:
+    """Draw the main figure; see ``Study.figure``."""
+    tables = build_tables(results, panels)
+    return draw_panels(tables, tables.pairs(), options or {})

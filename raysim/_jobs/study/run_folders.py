@@ -1,0 +1,266 @@
+"""Folders of a study's runs, on disk or behind a URL."""
+
+from __future__ import annotations
+
+import itertools
+import re
+import warnings
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+
+from raysim._coordinator.legacy.reused_runs import (
+    is_up_to_release_7,
+    may_be_wrong,
+    ran_as_written,
+    warn_of_own_parts,
+    warn_of_reused,
+)
+from raysim._coordinator.listeners.logger_listener import Loggers
+from raysim._coordinator.run_folder import resuming
+from raysim._core.files.folder_names import command
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import ReproducibilityWarning
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.stopping import written
+from raysim._experiment.storage import (
+    checkpoint,
+    experiment_comparison,
+    file_io,
+    folder_lock,
+    reading,
+    result_matching,
+)
+from raysim._experiment.storage.folder_lock import gone
+from raysim._jobs.folder_runs import run_in_folder
+from raysim._jobs.runner import Runner
+from raysim._jobs.study.variants import StaleRuns
+from raysim._report.headline_metric import is_personal, metrics_table
+
+ENDED = ("finished", "diverged")
+TUNING = "tuning"
+"""The sub-folder with the sweep of a tuned study."""
+_CURE = (
+    "Remove that folder to run this variant again, use --fresh (in Python fresh=True) to run all of them again, or "
+    "another folder to keep both."
+)
+
+
+def study_root(folder: str | Path | None, name: str) -> Path | str | None:
+    """Return the folder of a study with this name: "auto" is ``runs/<name>``, and None is no folder."""
+    if folder is None:
+        return None
+    if folder == "auto":
+        return Path("runs") / name
+    return file_io.as_place(folder)
+
+
+def inside(root: Path | str, name: str) -> Path | str:
+    """Return a run's folder inside its study's folder."""
+    return root / name if isinstance(root, Path) else f"{root}/{name}"
+
+
+def slugs(labels: list[str]) -> dict[str, str]:
+    """Return the name of a folder for each label.
+
+    Raises:
+        ConfigError: two labels give the same name.
+    """
+    slugs = {label: re.sub(r"[^\w.+=-]+", "-", label).strip("-.") or "variant" for label in labels}
+    first: dict[str, str] = {}
+    for label, slug in slugs.items():
+        twin = first.setdefault(slug.lower(), label)
+        if twin != label:
+            raise ConfigError(
+                f"Variants {twin!r} and {label!r} would share the folder {slug}. Give them names that differ in "
+                "letters or digits."
+            )
+    return slugs
+
+
+def has_run(place: Path | str) -> bool:
+    """Return whether a folder holds a run."""
+    return file_io.text(place, "run.json") is not None
+
+
+def state(place: Path | str) -> str:
+    """Return the status of a run, even if it has not started or its process has died."""
+    if not has_run(place):
+        return "not begun"
+    status = reading.read_status(place)["status"]
+    return "running, but its process has died" if status == "running" and gone(place) else status
+
+
+def require_room(root: Path | str, places: list[Path | str]) -> None:
+    """Refuse a study's folder with other files in the folders of its runs, before the first run starts."""
+    if file_io.is_url(root):
+        return
+    new = [place for place in places if not has_run(place)]
+    if len(new) == len(places):  # notes and figures may be added later
+        folder_lock.require_root(root)
+    for place in new:  # a killed start may have left its experiment, which the run itself compares
+        text = file_io.text(place, "experiment.yaml") or ""
+        folder_lock.require_vacant(place, text if text.startswith("# raysim ") else "")
+
+
+def device_of(places: Iterable[Path | str]) -> str:
+    """Return the kind of device that the first of some runs has trained on; "" if none has."""
+    return next(filter(None, (_last_manifest(place).get("device") for place in places)), "")
+
+
+def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bool:
+    """Return whether the first run in a study's folder is one of the given experiments.
+
+    Args:
+        root: folder of the study.
+        experiments: labels, names of folders, and experiments.
+    """
+    for _, name, simulation in experiments:
+        place = inside(root, name)
+        if has_run(place):
+            return holds(place, simulation)
+    return False
+
+
+def holds(place: Path | str, simulation: Simulation) -> bool:
+    """Return whether a folder holds a run of this experiment, whose data may be copies of the run's files."""
+    if not has_run(place):
+        return False
+    text = reading.read_experiment(place)
+    if not result_matching.changed_fields(text, simulation, place):
+        return True
+    try:
+        experiment_comparison.require_same_experiment(text, simulation, place)
+        resuming.require_same_files(place, simulation)
+    except ConfigError:
+        return False
+    return True
+
+
+def free_slug(root: Path | str, slug: str, seed: int, first: Callable[[Path | str], Simulation]) -> str:
+    """Return the first of slug, slug.2, slug.3, ... whose runs are those of a tuned variant, or have not begun.
+
+    So runs with values that an earlier, shorter tuning chose stay where they are.
+
+    Args:
+        root: folder of the study.
+        slug: the variant's usual one.
+        seed: its first seed.
+        first: returns the experiment with that seed, given a folder that may hold it.
+    """
+    names = itertools.chain([slug], (f"{slug}.{number}" for number in itertools.count(2)))
+
+    def is_free(place: Path | str) -> bool:
+        return not has_run(place) or holds(place, first(place))
+
+    return next(name for name in names if is_free(inside(root, f"{name}-{seed}")))
+
+
+def read_ended_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
+    """Return the metrics of a finished run, with a warning if its data have changed."""
+    require_same(simulation, place)
+    try:
+        resuming.require_same_files(place, simulation)
+    except ConfigError:
+        warnings.warn(
+            "The data files have changed since the study ran. For new results, run it with fresh=True.",
+            ReproducibilityWarning,
+            stacklevel=3,
+        )
+    return metrics_table(reading.read_metrics(place), is_personal(simulation))
+
+
+def _reuse_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
+    """Return the metrics of a finished run in place of running it, which needs the same data."""
+    require_same(simulation, place)
+    try:
+        resuming.require_same_files(place, simulation)
+    except ConfigError as error:
+        raise ConfigError(
+            f"{error} To read the finished runs, use --ended (in Python Study.read). {_CURE}"
+        ) from None
+    return metrics_table(reading.read_metrics(place), is_personal(simulation))
+
+
+def warn_of_earlier(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> None:
+    """Warn if an earlier release finished runs of a study, and measured or stopped them wrongly."""
+    runs = [(_format_of(inside(root, name)), simulation) for _, name, simulation in experiments]
+    warn_of_reused(f"The study in {root}", (sim for format, sim in runs if format and may_be_wrong(format)))
+    warn_of_own_parts(f"The study in {root}", runs)
+
+
+def is_of_release_6(place: Path | str) -> bool:
+    """Return whether a release up to 0.6 ended the run in a folder."""
+    format = _format_of(place)
+    return format is not None and ran_as_written(format)
+
+
+def is_of_release_7(place: Path | str) -> bool:
+    """Return whether a release up to 0.7 began the run in a folder, which need not have ended."""
+    try:
+        last = next(checkpoint.manifests(place), None)
+    except ConfigError:  # damage is reported when the run is read
+        return False
+    return last is not None and is_up_to_release_7(last.get("origin", {}).get("format", 1))
+
+
+def _format_of(place: Path | str) -> int | None:
+    last = _last_manifest(place)
+    return last.get("format", 1) if last else None
+
+
+def _last_manifest(place: Path | str) -> dict[str, Any]:
+    try:
+        return next(checkpoint.manifests(place), {}) if state(place) in ENDED else {}
+    except ConfigError:  # damage is reported when the run is read
+        return {}
+
+
+def metrics(
+    simulation: Simulation,
+    place: Path | str | None,
+    loggers: Loggers,
+    runner: Runner,
+) -> pd.DataFrame:
+    """Return the metrics of a run: read them if it has finished, else resume or start it."""
+    if place is not None and has_run(place):
+        if state(place) in ENDED:
+            return _reuse_run(simulation, place)
+        require_same(simulation, place)
+    return run_in_folder(runner, simulation, place, loggers)
+
+
+def require_reusable(simulation: Simulation, place: Path | str) -> None:
+    """Refuse a stored run of another experiment, or one that a job of its own may be running."""
+    if state(place) not in (*ENDED, "not begun"):  # those that have ended are read first
+        require_same(simulation, place)
+    if isinstance(place, str) and state(place) == "running" and not folder_lock.is_worker(place):
+        raise ConfigError(
+            f"{place} is running or was interrupted. If a cluster runs it, compare the finished runs with --ended; "
+            f"otherwise resume it first: {command('resume', place)}"
+        )
+
+
+def remove(place: Path | str) -> None:
+    """Delete a run; other files in its folder stay."""
+    if isinstance(place, str):
+        raise ConfigError(
+            f"--fresh removes folders on disk only. Remove {place} yourself, or use another URL."
+        )
+    folder_lock.remove_run(place)
+
+
+def require_same(simulation: Simulation, place: Path | str) -> None:
+    """Refuse a folder with a run of another experiment; its placement does not matter."""
+    try:
+        experiment_comparison.require_same_experiment(reading.read_experiment(place), simulation, place)
+        experiment_comparison.require_unchanged(place, simulation)  # nor corrected since
+    except ConfigError as error:
+        raise StaleRuns(str(error), _CURE) from None
+    rules = written(simulation.stop)
+    if reading.read_status_or_start(place).get("stop", rules) != rules:
+        raise ConfigError(
+            f"The run in {place} was resumed with other stop rules than those of this study. {_CURE}"
+        )

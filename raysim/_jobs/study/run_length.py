@@ -1,0 +1,274 @@
+"""What depends on the length of a run, and the same experiment written for another length.
+
+Noise that a privacy budget sets depends on it, and so does a schedule that is to end with the run. ``pilot_runs.py``
+finds the length that a budget allows.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import warnings
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from raysim._coordinator.preparation import preparation_cache
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError, Plugin, Schedule, fields_of, schedules_in
+from raysim._experiment import config
+from raysim._experiment.config.fields import field_at
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.stopping import stops_of
+from raysim._report import run_scoring
+from raysim._report.run_scoring import Budget, Row
+from raysim.optimizers.schedules import Constant, Cosine, InverseSqrt, StableDecay, WarmUp
+from raysim.privacy import GaussianMechanism
+from raysim.rules.asynchronous import pace_of
+
+SLACK = 0.1  # a schedule within this share of the run's length was written for the whole run
+_IN_ROUNDS = ("rounds", "total_rounds", "num_rounds", "n_rounds", "max_rounds")
+"""Names under which the user's code may take the run's number of rounds."""
+_IN_STEPS = ("steps", "total_steps", "T_max", "total_iters", "num_training_steps", "epochs")
+"""The same for the length of a learning rate schedule, in whatever unit it counts."""
+
+
+class Decay(NamedTuple):
+    """A schedule with an end.
+
+    Args:
+        path: the field with its length.
+        length: that length, in rounds or steps.
+        per_round: its units in a round; NaN if they are not known.
+        warm_ups: the lengths of the warm-ups before it, by path.
+    """
+
+    path: str
+    length: int
+    per_round: float
+    warm_ups: dict[str, int]
+
+    @property
+    def end(self) -> float:
+        """The round with which it ends."""
+        return (self.length + sum(self.warm_ups.values())) / self.per_round
+
+    def changes(self, written: int, rounds: int) -> dict[str, int]:
+        """Return the lengths for a run of so many rounds in place of those written; none if it stays as it is.
+
+        One that goes beyond the written rounds, or ends well before the new ones, was not meant to end with the run.
+        """
+        is_within = self.length / self.per_round <= (1 + SLACK) * written
+        is_whole = rounds > written and self.end >= (1 - SLACK) * written
+        if rounds == written or not (is_within and (self.end > rounds or is_whole)):
+            return {}
+        total = max(1, round(rounds * self.per_round))
+        # A warm-up guards the first steps, however long the run is. It only must leave room for the decay.
+        most = max(1, total // (2 * len(self.warm_ups) or 1))
+        warm_ups = {path: min(length, most) for path, length in self.warm_ups.items()}
+        return warm_ups | {self.path: max(1, total - sum(warm_ups.values()))}
+
+
+# ---- what depends on the length ------------------------------------------------------------------------------------
+
+
+def planned_privacy(experiment: Simulation) -> dict[str, float]:
+    """Return by column the ε for which noise is planned over the experiment's rounds."""
+    parts = [("epsilon", each) for each in experiment.uplink if isinstance(each, GaussianMechanism)]
+    parts += [("example_epsilon", experiment.local.privacy)] if experiment.local.privacy else []
+    return {name: part.epsilon for name, part in parts if part.epsilon and part.noise_multiplier is None}
+
+
+def binding_budgets(experiment: Simulation) -> list[Budget]:
+    """Return the budgets that may fix the number of rounds: all but wall time, and ε that the noise is planned for."""
+    planned = planned_privacy(experiment)
+    budgets = [rule.budget for rule in stops_of(experiment) if rule.budget]
+    return [
+        (cost, limit) for cost, limit in budgets if cost != "seconds" and limit < planned.get(cost, math.inf)
+    ]
+
+
+def follows_noise(experiment: Simulation) -> bool:
+    """Return whether the run's length depends on its noise, so that the noise cannot be planned for that length."""
+    planned = planned_privacy(experiment)
+    return any(cost in planned for cost, _ in binding_budgets(experiment))
+
+
+def needs_length(experiment: Simulation) -> bool:
+    """Return whether a budget may end an experiment that must know its length beforehand. This reads no data."""
+    if not binding_budgets(experiment):
+        return False
+    plans_noise = bool(planned_privacy(experiment)) and not follows_noise(experiment)
+    return plans_noise or has_decay(experiment)
+
+
+def has_decay(experiment: Simulation) -> bool:
+    """Return whether a schedule has an end. This reads no data."""
+    return any(_decays(experiment, steps=1.0))
+
+
+def _decays(experiment: Simulation, steps: float | None = None) -> Iterator[Decay]:
+    """Yield the schedules with an end. ``steps`` stands in for the local steps of a round."""
+    for path, schedule in schedules_in(experiment):
+        path, schedule, warm_ups = _after_warm_ups(path, schedule)
+        if isinstance(schedule, (Cosine, StableDecay)):
+            name = "steps" if schedule.by_step else "rounds"
+            per_round = (steps or _steps_per_round(experiment)) if schedule.by_step else 1.0
+            yield Decay(f"{path}.{name}", getattr(schedule, name), per_round, warm_ups)
+        elif isinstance(schedule, Schedule) and _is_users(schedule):
+            yield from _decays_in_code(path, schedule, (*_IN_ROUNDS, *_IN_STEPS), experiment.rounds)
+    local = experiment.local
+    if local.scheduler is not None and local.keep_state:
+        yield from _decays_of_scheduler(experiment)
+    for path in ("local.optimizer", "local.scheduler", "local.train", "rule"):
+        if (part := field_at(experiment, path)[1]) is not None and _is_users(part):
+            yield from _decays_in_code(path, part, _IN_ROUNDS, experiment.rounds)
+
+
+def _is_users(part: Plugin) -> bool:
+    return hasattr(type(part), "thing") or not type(part).__module__.startswith("raysim.")
+
+
+def _after_warm_ups(path: str, rate: Any) -> tuple[str, Any, dict[str, int]]:
+    """Return the path and the learning rate that follow all warm-ups, and the lengths of those."""
+    warm_ups = {}
+    while isinstance(rate, WarmUp):
+        name = "steps" if rate.by_step else "rounds"
+        warm_ups[f"{path}.{name}"] = getattr(rate, name)
+        path, rate = f"{path}.then", rate.then
+    return path, rate, warm_ups
+
+
+def _decays_of_scheduler(experiment: Simulation) -> Iterator[Decay]:
+    """Yield the decays of torch's scheduler. If clients keep it, it counts their steps through all rounds."""
+    local = experiment.local
+    assert local.scheduler is not None
+    if local.train or not local.steps or experiment.cohort is not None:
+        yield from _decays_in_code("local.scheduler", local.scheduler, _IN_STEPS, experiment.rounds)
+        return
+    for name, length in _whole_numbers(local.scheduler, _IN_STEPS).items():
+        steps = getattr(local.scheduler, "steps_per_epoch", None) if name == "epochs" else 1
+        yield Decay(f"local.scheduler.{name}", length, local.steps / (steps or math.nan), {})
+
+
+def _decays_in_code(path: str, part: Plugin, names: Sequence[str], rounds: int) -> Iterator[Decay]:
+    """Yield the lengths in the user's code that equal the run's; the unit of other lengths is unknown."""
+    for name, length in _whole_numbers(part, names).items():
+        if length == rounds or (name in _IN_STEPS and length % rounds == 0):
+            yield Decay(f"{path}.{name}", length, length / rounds, {})
+
+
+def _whole_numbers(part: Plugin, names: Sequence[str]) -> dict[str, int]:
+    values = {field.name: getattr(part, field.name) for field in fields_of(type(part)) if field.name in names}
+    return {name: value for name, value in values.items() if type(value) is int and value > 0}
+
+
+def _steps_per_round(experiment: Simulation) -> float:
+    """The steps by which a round advances a schedule; NaN if that takes data which cannot be read."""
+    if experiment.local.steps is not None and experiment.rule.waits:
+        return experiment.local.steps or math.nan
+    with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # the runs show these warnings
+        _, (_, shards) = preparation_cache.get_or_make(
+            "data", experiment, lambda: (experiment, experiment.load())
+        )
+        pace = pace_of(experiment.rule, experiment.cohort_size(shards.number))
+        return shards.stretch(experiment.local).length * pace or math.nan
+    return math.nan
+
+
+# ---- another length ------------------------------------------------------------------------------------------------
+
+
+def with_length(experiment: Simulation, rounds: int, fixed: Collection[str] = ()) -> Simulation:
+    """Return the experiment with so many rounds. Schedules that the run would cut, or that filled it, end with it.
+
+    Args:
+        experiment: as the user wrote it.
+        rounds: the new length.
+        fixed: paths of lengths that stay, such as those that a sweep varies.
+    """
+    if rounds == experiment.rounds:
+        return experiment
+    return experiment.replaced(_new_lengths(experiment, rounds, fixed) | {"rounds": rounds})
+
+
+def _new_lengths(experiment: Simulation, rounds: int, fixed: Collection[str] = ()) -> dict[str, int]:
+    changes: dict[str, int] = {}
+    for decay in _decays(experiment):
+        changes |= {} if decay.path in fixed else decay.changes(experiment.rounds, rounds)
+    return {path: length for path, length in changes.items() if path not in fixed}
+
+
+def is_too_long(experiment: Simulation, rounds: int) -> bool:
+    """Return whether ``ending_after`` so many rounds changes the planned noise or a schedule."""
+    has_noise = bool(planned_privacy(experiment)) and not follows_noise(experiment)
+    return rounds < experiment.rounds and (has_noise or bool(_new_lengths(experiment, rounds)))
+
+
+def ending_after(experiment: Simulation, rounds: int, fixed: Collection[str] = ()) -> Simulation:
+    """Return an experiment whose budget allows so many rounds, written for that length; see ``with_length``."""
+    fitted = with_length(experiment, rounds, fixed)
+    return fitted.replaced(rounds=experiment.rounds) if follows_noise(experiment) else fitted
+
+
+def stretched(experiment: Simulation, rounds: int) -> Simulation:
+    """Return the experiment with so many rounds, and with every length in its schedules in proportion."""
+    paths = [decay.path for decay in _decays(experiment, steps=1.0)]
+    for path, schedule in schedules_in(experiment):
+        inner = config.all_paths(schedule, f"{path}.")
+        paths += [each for each in inner if each.endswith((".rounds", ".steps", ".every"))]
+    lengths = {path: field_at(experiment, path)[1] for path in paths}
+    changes = {
+        path: max(1, round(length * rounds / experiment.rounds))
+        for path, length in lengths.items()
+        if type(length) is int
+    }
+    return experiment.replaced(changes | {"rounds": rounds})
+
+
+# ---- runs that have ended ------------------------------------------------------------------------------------------
+
+
+def was_cut(experiment: Simulation, rows: Sequence[Row]) -> bool:
+    """Return whether a budget ends a run of an experiment, as it is written, before its noise or a schedule is due."""
+    if not needs_length(experiment) or not rows or not (done := rows[-1]["round"]):
+        return False
+    spent = [(run_scoring.number(rows[-1], cost), limit) for cost, limit in binding_budgets(experiment)]
+    allowed = [
+        done * run_scoring.with_rounding("sim_seconds", limit) / cost for cost, limit in spent if cost > 0
+    ]
+    rounds = max(done, math.floor(min([*allowed, experiment.rounds])))
+    return is_too_long(experiment, rounds)
+
+
+def describe_misfits(experiment: Simulation, done: Collection[float], counts_rounds: bool = False) -> str:
+    """Return which parts of an experiment are written for another length than its runs had; "" if none is.
+
+    Args:
+        experiment: as it ran.
+        done: the rounds of its runs, or those that count of them.
+        counts_rounds: also name schedules without an end, since the runs that are compared differ in length.
+    """
+
+    def is_off(end: float, slack: float) -> bool:
+        return any(abs(rounds - end) > max(slack * end, 0.5) for rounds in done)
+
+    parts, known = [], list(_decays(experiment))
+    if planned_privacy(experiment) and is_off(experiment.rounds, 0):
+        parts.append(f"the noise is planned for {experiment.rounds:,} rounds")
+    for decay in known:
+        if math.isfinite(decay.end) and is_off(decay.end, 0 if decay.path.endswith("rounds") else SLACK):
+            parts.append(f"the schedule in {decay.path} ends after round {decay.end:,.0f}")
+    open_ = [path for path in _other_schedules(experiment) if counts_rounds]
+    parts += [f"{path} stays as written" for path in open_ if not any(d.path.startswith(path) for d in known)]
+    return " and ".join(parts)
+
+
+def _other_schedules(experiment: Simulation) -> Iterator[str]:
+    """Yield the paths of schedules that may have been written with a length in mind."""
+    for path, schedule in schedules_in(experiment):
+        path, rate, _ = _after_warm_ups(path, schedule)
+        if isinstance(rate, Schedule) and not isinstance(rate, (Constant, InverseSqrt)):
+            yield path
+    if experiment.local.scheduler is not None and experiment.local.keep_state:
+        yield "local.scheduler"

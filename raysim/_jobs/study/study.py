@@ -1,0 +1,614 @@
+"""Studies: variants of an experiment, run with several seeds and compared in a table and a figure."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, overload
+
+import pandas as pd
+from typing_extensions import Unpack
+
+from raysim._actors.snapshot.snapshot import as_job
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._core.common.name_hints import hinted, refuse_member
+from raysim._core.files.file_paths import anchor_paths
+from raysim._core.files.folder_names import expanded, require_folder_name
+from raysim._core.files.job_input_cache import keep_inputs
+from raysim._core.placement import Placement
+from raysim._core.plugin import ConfigError, check_field
+from raysim._core.user_code.import_paths import looked_for_in
+from raysim._experiment import config
+from raysim._experiment.config.dotted_paths import merge_changes
+from raysim._experiment.config.sweep_overrides import read_tree
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.report_files import renew_report
+from raysim._jobs.event_reporting import report_job
+from raysim._jobs.study import built_in_studies, redo_variant, run_folders, variants as written
+from raysim._jobs.study.ablations import read_derived
+from raysim._jobs.study.condition_conflicts import warn_of_overwrites
+from raysim._jobs.study.condition_hints import explain_condition
+from raysim._jobs.study.conditions import (
+    Changes,
+    Grid,
+    apply_conditions,
+    read_conditions,
+    spaces_by_cell,
+    with_overwrites,
+)
+from raysim._jobs.study.paper_files import tidy_curves, write_paper
+from raysim._jobs.study.plan import StudyPlan, StudySettings
+from raysim._jobs.study.planning import draft_plan, edit_plan, plan_study
+from raysim._jobs.study.protocol_text import describe_protocol
+from raysim._jobs.study.results import StudyResults, build_tables, draw_figure
+from raysim._jobs.study.running import read_results, run_plan
+from raysim._jobs.study.study_figures import draw_derived
+from raysim._jobs.study.study_report import build_report
+from raysim._jobs.study.study_tables import StudyTables
+from raysim._jobs.study.variants import HEAT_MAP, Panel
+from raysim._report.formatted_table import Format, write
+from raysim._report.headline_metric import headline
+from raysim._report.job_report import JobReport
+from raysim._report.plot_options import Options
+from raysim._report.run_scoring import At
+from raysim._report.tables import all_tables
+from raysim._report.units import count_text, is_cost
+
+if TYPE_CHECKING:
+    from raysim._report.notebook_figure import Figure
+    from raysim.tuning import VariantSweep
+
+_USUAL_PANELS = (Panel(),)
+_OPTIONS = (
+    "columns",
+    "target",
+    "baseline",
+    "budget",
+    "concurrent",
+    "ablations",
+    "sensitivity",
+    "at",
+    "transpose",
+)
+"""What a study takes as its block has it."""
+_SETTINGS = (
+    "name",
+    "variants",
+    "baseline",
+    "panels",
+    "columns",
+    "grid",
+    "target",
+    "tune",
+    "budget",
+    "concurrent",
+    "at",
+    "transpose",
+)
+"""The attributes of a study that its plan is made from. The user may write to them."""
+
+
+@hinted
+class Study:
+    """Experiments to compare, each run with several seeds.
+
+    >>> import raysim as rs
+    >>> sim = rs.Simulation(
+    ...     data=rs.data.Digits(),
+    ...     partition=rs.partitions.Dirichlet(clients=50, alpha=0.3),
+    ...     model=rs.models.MLP(hidden=(32,)),
+    ...     local=rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=5, batch_size=8),
+    ...     rounds=3,
+    ... )
+    >>> rules = {"FedAvg": rs.rules.Averaging(), "FedProx": rs.rules.FedProx(mu=0.1)}
+    >>> study = rs.Study("rules", {name: sim.replaced(rule=rule) for name, rule in rules.items()}, seeds=2)
+    >>> study.run(folder=None)
+    <Study 'rules': 2 variants with 2 seeds each, run>
+
+    ``study.table("latex")`` then returns final values with their spread, and ``study.plot("accuracy")`` draws curves.
+
+    Args:
+        name: name of the study and its folder.
+        variants: experiments by label, each with its first seed.
+        seeds: runs of each variant, with seeds that count up from the experiment's. None for 15 if the study is
+            tuned, and else for 1.
+        panels: panels of the figure.
+        columns: table columns in addition to loss, accuracy, uplink and time.
+        grid: the variants and conditions that make up the labels, if these are cells already; see ``conditions``.
+        target: a metric and its value; the table then counts costs up to that target. None for whole runs.
+        baseline: the variant from which the others' differences are taken; None for the first.
+        tune: True to tune every variant first until little is left to gain, on validation examples and other seeds;
+            or the fields of the block ``sweep`` for that, such as
+            ``{"trials": 32, "variants": {LABEL: {"over": {"rule.mu": [0, 1]}}}}``.
+        budget: a cost and its limit, such as ``{"bits_up": 1e9}``, at which every run ends. Planned noise and
+            schedules end with it. None for whole runs.
+        concurrent: the most runs, or vectorised groups of them, that train at once; None for as many as fit.
+        conditions: changes by label, or named axes of them, such as ``{"cohort size": {"few": {"cohort": 5}, "many":
+            {"cohort": 20}}}``. Every variant runs under each, with the label "VARIANT, CONDITION". To add to a list
+            of the variants, write ``{"uplink": [attack, ...]}``.
+        ablations: ``{"of": LABEL, "variants": {LABEL: CHANGES}}``: changes to a variant with its chosen values.
+        sensitivity: ``{"of": LABEL, "over": {FIELD: VALUES}}``: that variant with one field changed at a time.
+        at: a run's result: "last", the mean of its last evaluations such as ``{"last": 5}``, or "best" by validation.
+            None for that of ``tune``, or "last".
+        transpose: swap the rows and columns of the tables of results.
+
+    Attributes:
+        runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
+        variants: the experiments by label; after ``run`` or ``read``, with the chosen values and for the length that
+            the budget allows with the first seed.
+
+    Raises:
+        ConfigError: there is no variant or no such baseline, or a label or the name cannot name a folder.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        variants: Mapping[str, Simulation],
+        seeds: int | None = None,
+        panels: tuple[Panel, ...] = _USUAL_PANELS,
+        columns: tuple[str, ...] = (),
+        grid: Grid | None = None,
+        target: dict[str, float] | None = None,
+        baseline: str | None = None,
+        tune: bool | Mapping[str, Any] | None = None,
+        budget: dict[str, float] | None = None,
+        concurrent: int | None = None,
+        conditions: Mapping[str, Any] | None = None,
+        ablations: Mapping[str, Any] | None = None,
+        sensitivity: Mapping[str, Any] | None = None,
+        at: At | None = None,
+        transpose: bool = False,
+    ) -> None:
+        written.require_experiments(variants, seeds)
+        check_field(written.StudyConfig, "concurrent", concurrent, "Study.concurrent")
+        if cost := next(filter(is_cost, target or ()), None):
+            raise ConfigError(
+                f"study.target is {cost}, a cost, which every run is below before it starts. To compare at equal "
+                "costs, write budget: {bits_up: 1e9}."
+            )
+        require_folder_name("The study's name", name)
+        spaces = {}
+        if conditions and grid:
+            raise ConfigError("A study takes conditions or a grid, not both.")
+        if conditions:
+            grid, variants, spaces = apply_conditions(variants, conditions, seeds or 1)
+        if grid and not grid.axes and panels is _USUAL_PANELS:
+            panels = (Panel(against=(HEAT_MAP,)),)
+        tune = written.read_at(at, written.tuning_fields(tune), target)
+        if grid and tune is not None:
+            tune = spaces_by_cell(tune, grid, spaces)
+        layout = grid or Grid.without_conditions(variants)
+        derived = read_derived(ablations, sensitivity, layout)
+        written.require_few("This study", len(variants) + len(derived) * len(layout.conditions), seeds or 1)
+        if baseline is None:
+            baseline = layout.variants[0]
+        if baseline not in layout.variants:
+            raise ConfigError(
+                f"study.baseline is {baseline!r}, which is no variant. Known: {', '.join(layout.variants)}."
+            )
+        self.name = name
+        self.variants = dict(variants)
+        self.baseline = baseline
+        self.panels = panels
+        self.columns = columns
+        self.grid = grid
+        self.target = target
+        self.tune = tune
+        self.budget = budget
+        self.concurrent = concurrent
+        self.ablations = ablations
+        self.sensitivity = sensitivity
+        self.at = at
+        self.transpose = transpose
+        self.runs: dict[str, list[pd.DataFrame]] = {}
+        settings = StudySettings(
+            **{name: getattr(self, name) for name in _SETTINGS}, seeds=seeds, derived=tuple(derived)
+        )
+        self._show_results(StudyResults(draft_plan(settings)))
+
+    def _show_results(self, results: StudyResults) -> None:
+        """Keep a plan with its runs, and show both in the public attributes."""
+        self._results = results
+        for name in _SETTINGS:
+            setattr(self, name, getattr(results.plan.settings, name))
+        self.variants = results.plan.variants()
+        self.runs = results.runs
+
+    def _edited_results(self) -> StudyResults:
+        """Return the plan and its runs, with whatever the user has written to the attributes since."""
+        plan = self._results.plan
+        settings = replace(plan.settings, **{name: getattr(self, name) for name in _SETTINGS})
+        return replace(self._results, plan=edit_plan(plan, settings), runs=self.runs)
+
+    def _renew_plan(self, stored: Path | str | None) -> StudyPlan:
+        """Plan the study for a folder. The plan shows at once, since listeners follow ``tuning`` while it runs."""
+        results = self._edited_results()
+        plan = plan_study(results.plan.settings, stored)
+        self._show_results(replace(results, plan=plan))
+        return plan
+
+    def _change_settings(self, **changes: Any) -> None:
+        plan = self._results.plan
+        plan = replace(plan, settings=replace(plan.settings, **changes))
+        self._results = replace(self._results, plan=plan)
+
+    @property
+    def seeds(self) -> int:
+        """The number of compared runs of each variant. A number that is assigned to it stays exact."""
+        return self._results.plan.seeds
+
+    @seeds.setter
+    def seeds(self, seeds: int) -> None:
+        self._change_settings(seeds=seeds)
+
+    def __repr__(self) -> str:
+        size = f"{count_text(len(self.variants), 'variant')} with {count_text(self.seeds, 'seed')} each"
+        return f"<Study {self.name!r}: {size}, {'run' if self.runs else 'not run yet'}>"
+
+    if not TYPE_CHECKING:  # which would take any name for granted
+
+        def __getattr__(self, name: str) -> Any:
+            return refuse_member(self, name)
+
+    def _repr_html_(self) -> str | None:
+        """Table and figure, once the study has run."""
+        if not self.runs:
+            return None
+        return self.report().html(self.figure())
+
+    @classmethod
+    def from_yaml(
+        cls, text: str, overrides: list[str] | None = None, name: str = "", seeds: int | None = None
+    ) -> Study:
+        """Read a study from YAML.
+
+        Args:
+            text: an experiment and the block ``study``.
+            overrides: changes to either, as ``dotted.path=value``; a variant's own changes are applied last.
+            name: name if the text has none.
+            seeds: replaces the number in the text.
+
+        Raises:
+            ConfigError: the message names the variant and field, the value given and the values allowed.
+        """
+        tree = read_tree(text, overrides or [])
+        if "study" not in tree:
+            raise ConfigError(
+                "This experiment has no block `study:` with variants to compare. Add one (`study: {variants: {...}}`), "
+                "or run it alone with: raysim run"
+            )
+        given = tree.pop("study")
+        block = written.block(given)
+        seeds = seeds or block.seeds
+        config.name_it(tree, name, "study")
+        written.require_few("This study", len(block.variants), seeds or 1)
+        if "tune" not in given and (
+            label := next((k for k, v in block.variants.items() if v.get("over")), None)
+        ):
+            raise ConfigError(
+                f"Variant {label!r} has spaces in over, but the study is not tuned. Add tune: true."
+            )
+        grid, made, tune = _build_variants(tree, block, seeds or 1)
+        panels = written.panels_for_list(given, block.plot) if grid and not grid.axes else block.plot
+        options = {name: getattr(block, name) for name in _OPTIONS}
+        return cls(str(tree["name"]), made, seeds, panels, grid=grid, tune=tune, **options)
+
+    def anchored(self, folder: Path) -> Study:
+        """Return the study with relative paths resolved against the folder of its file, where those files exist.
+
+        Args:
+            folder: folder of the study's file.
+
+        Raises:
+            ConfigError: the current folder has another file of that name.
+        """
+        settings = self._results.plan.settings
+        made = {label: anchor_paths(simulation, folder) for label, simulation in settings.variants.items()}
+        options = {name: getattr(self, name) for name in _OPTIONS}
+        with looked_for_in(folder):
+            return Study(
+                self.name, made, settings.seeds, self.panels, grid=self.grid, tune=self.tune, **options
+            )
+
+    @classmethod
+    def of_rules(cls, overrides: list[str] | None = None, seeds: int | None = None) -> Study:
+        """Return raysim's study of all rules."""
+        study = cls.from_yaml(built_in_studies.rules(), overrides, "rules", seeds)
+        predecessors = []
+        for earlier in built_in_studies.EARLIER_RULES:
+            with contextlib.suppress(ConfigError):  # the overrides change the same fields
+                given = [each for each in overrides or [] if each not in earlier]
+                predecessor = cls.from_yaml(built_in_studies.rules(), [*earlier, *given], "rules", seeds)
+                predecessors.append(predecessor._results.plan.settings)
+        study._change_settings(predecessors=tuple(predecessors))
+        return study
+
+    @classmethod
+    def of_attacks(cls, overrides: list[str] | None = None, seeds: int | None = None) -> Study:
+        """Return raysim's study of robust rules under attack."""
+        return cls.from_yaml(built_in_studies.text("attacks"), overrides, "attacks", seeds)
+
+    @as_job
+    @torch_defaults()
+    @hinted
+    def run(
+        self,
+        folder: str | Path | None = "auto",
+        *,
+        fresh: bool = False,
+        tell: Callable[[str], Any] | None = None,
+        redo: str | Sequence[str] = (),
+        progress: bool | None = None,
+    ) -> Study:
+        """Tune the variants if that is asked for, and run each with every seed; finished runs are only read.
+
+        Args:
+            folder: a path or a URL for the runs, each in ``<variant>-<seed>``; "auto" is ``runs/<name>``, None writes
+                nothing.
+            fresh: remove earlier runs of the study first.
+            tell: called with a line for each run that has ended, and first with lines on what is tuned and on GPUs.
+            redo: variants to tune and run again, with their ablations, as after a change of their code. Their earlier
+                results move to the sub-folder ``set_aside``.
+            progress: True shows the progress and prints notices; False shows nothing. None shows the progress in a
+                terminal or notebook, unless ``tell`` is given.
+
+        Returns:
+            The study itself, with its runs.
+
+        Raises:
+            ConfigError: a variant cannot run, a condition makes two variants equal, or a folder holds another
+                experiment or other files.
+            KeyboardInterrupt: on Ctrl-C; the next call resumes.
+            Exception: that of the first compared run that has failed, once all others have ended.
+        """
+        root = run_folders.study_root(folder, self.name)
+        if isinstance(redo, str):
+            redo = [redo]
+        with report_job("study", self.name, progress, tell), renew_report(root, self.report):
+            if root is not None and redo:
+                redo_variant.set_variants_aside(self._edited_results().plan, root, redo)
+            plan = self._renew_plan(stored=None if fresh else root)
+            self._show_results(run_plan(plan, root, fresh=fresh))
+        return self
+
+    @property
+    def tuning(self) -> VariantSweep | None:
+        """The sweep that chose the values, with every trial and the figure of results against trials; or None."""
+        tuning = self._results.plan.tuning
+        return tuning and tuning.sweep
+
+    def read(self, folder: str | Path = "auto", *, tell: Callable[[str], Any] | None = None) -> Study:
+        """Read the finished runs, and start none but the pilot runs that a length under a budget may need.
+
+        Args:
+            folder: as for ``run``.
+            tell: called with a line for each run, also for those that are left out.
+
+        Returns:
+            The study itself, with the finished runs.
+
+        Raises:
+            ConfigError: no run has finished.
+        """
+        plan = self._renew_plan(stored=run_folders.study_root(folder, self.name))
+        # All sweeps and seeds are compared with one reading of the data.
+        with keep_inputs(), report_job("study", self.name, tell=tell):
+            self._show_results(read_results(plan))
+        return self
+
+    def experiments(self, pilots_on: Placement | None = None) -> list[tuple[str, str, Simulation]]:
+        """Return all runs: the variant's label, the name of the run's folder, and the experiment.
+
+        Args:
+            pilots_on: where pilot runs find the lengths that a budget allows, if noise or schedules need them and the
+                study has not run; None for the variants' own placements.
+        """
+        plan = self._edited_results().plan
+        warn_of_overwrites(plan.settings.overwrites)
+        return plan.list_runs(pilots_on)
+
+    def count_runs(self, label: str) -> int:
+        """Return the compared runs of a label, with those of its ablations and sensitivity."""
+        plan = self._results.plan
+        if label not in plan.cells:  # the user has added it since
+            return self.seeds
+        return len(plan.family(label)) * self.seeds
+
+    @property
+    def headline(self) -> str:
+        """The column that table and figure show by default: "loss", or "client_loss" for clients' own models."""
+        return headline(all_tables(self._edited_results().require_runs()))
+
+    @overload
+    def table(self) -> pd.DataFrame: ...
+
+    @overload
+    def table(self, format: Format) -> str: ...
+
+    def table(self, format: Format | None = None) -> pd.DataFrame | str:
+        """Return final values as mean and sample standard deviation over seeds.
+
+        With stop rules, a target or ``at: best``, ``round`` is a column; so are the metric that the study tunes by, and
+        the ε of private runs. In all formats but LaTeX, more tables follow: the time to the target at each of
+        ``Devices.bandwidths``, and with several seeds the ``differences``.
+
+        Args:
+            format: "text", "markdown", "latex" (with booktabs) or "html", with units and spread; with conditions, a
+                two-way table of each panel's metric. None for numbers.
+
+        Returns:
+            Text, or numbers with a row per variant, each metric beside its standard deviation (``_sd``). A tuned study
+            adds the chosen values by hyper-parameter, ``trials``, the hyper-parameters whose value is at an ``edge``,
+            and whether the search has converged (``settled``).
+        """
+        if format == "latex":
+            return write([*self._tables().final_values(), *self._tables().derived_tables()], format)
+        if format is not None:
+            return write(self._tables().all_tables(), format)
+        numbers = self._tables().numbers()
+        tuning = self._results.plan.tuning
+        if tuning is None:
+            return numbers
+        chosen = tuning.numbers()
+        return numbers.join(chosen[[name for name in chosen if name not in numbers]])
+
+    @overload
+    def differences(self) -> pd.DataFrame: ...
+
+    @overload
+    def differences(self, format: Format) -> str: ...
+
+    def differences(self, format: Format | None = None) -> pd.DataFrame | str:
+        """Return each variant's difference to the baseline: the mean over common seeds, with Student's 95 % interval.
+
+        With conditions, the baseline is that under the same condition. The intervals cover the seeds alone.
+
+        Args:
+            format: as for ``table``.
+
+        Returns:
+            Text, or a row for each variant and each metric of the table: ``variant``, ``baseline``, ``metric``,
+            ``difference``, ``low``, ``high`` and ``seeds``. These numbers are NaN if one of the runs diverged or missed
+            the target, or if the two variants mean different things by the metric, as with different losses.
+
+            The ``answer`` is "better", "worse", "equal" (within 10 %) or "undecided"; "lower" or "higher" for a metric
+            without a direction. ``clear`` says that one of the two beats the other, and ``overall`` is the answer
+            across all conditions. The test is on logarithms, and allows for the pair's tuning variance (its root is
+            ``luck``); its ``p_value`` is not yet corrected for all pairs. ``seeds_to_decide`` is about the number that
+            an answer needs, and infinite beyond 200.
+        """
+        if format is None:
+            return self._tables().difference_numbers()
+        return write([self._tables().differences()], format)
+
+    def report(self, panels: tuple[Panel, ...] | None = None) -> JobReport:
+        """Return the verdict with all tables and curves, as the study's folder keeps them.
+
+        Args:
+            panels: panels to use instead of the study's.
+        """
+        return build_report(self._edited_results(), panels)
+
+    def _tables(self, panels: tuple[Panel, ...] | None = None) -> StudyTables:
+        return build_tables(self._edited_results(), panels)
+
+    def curves(self) -> pd.DataFrame:
+        """Return the metrics of all compared runs, with a row for each evaluation.
+
+        The first columns are ``role`` ("method", "ablation" or "sensitivity"), ``variant``, ``condition``, one for each
+        axis of the conditions, and ``seed``.
+        """
+        return tidy_curves(self._tables())
+
+    def write(
+        self,
+        folder: str | Path,
+        panels: tuple[Panel, ...] | None = None,
+        width: float | None = None,
+        **options: Unpack[Options],
+    ) -> list[Path]:
+        """Write the tables, figures, curves and protocol for a paper, and return the files.
+
+        Args:
+            folder: it may hold other files.
+            panels: panels to use instead of the study's.
+            width: of the figures in inches; None for 3.3, or 6.75 with more than two panels in a row.
+            options: for the curves of the variants, as for ``plot``.
+
+        Raises:
+            ConfigError: a file of one of these names exists, and raysim did not write it.
+        """
+        tables = self._tables(panels)
+        tuning = self._results.plan.tuning
+        protocol = describe_protocol(tables, tuning.describe() if tuning else "Nothing is tuned.")
+        settings = tuning and tuning.settings_table(self.transpose)
+        further = functools.partial(self.further_figures, panels)
+        return write_paper(tables, expanded(Path(folder)), protocol, settings, further, width, options)
+
+    def further_figures(self, panels: tuple[Panel, ...] | None = None) -> dict[str, Figure]:
+        """Return the figures "ablations", "sensitivity" and "tuning", as far as the study has them.
+
+        Args:
+            panels: panels to use instead of the study's.
+        """
+        return draw_derived(self._tables(panels)) | ({"tuning": self.tuning.figure()} if self.tuning else {})
+
+    def printed(self, panels: tuple[Panel, ...] | None = None) -> Any:
+        """Return the table for rich to print; with conditions, a two-way table of each panel's metric.
+
+        Args:
+            panels: panels to use instead of the study's.
+        """
+        from rich.console import Group
+
+        return Group(*self._tables(panels).all_tables())
+
+    def figure(self, panels: tuple[Panel, ...] | None = None, **options: Unpack[Options]) -> Figure:
+        """Draw curves of all variants, each in a band from its lowest to its highest seed.
+
+        Each condition has its own panels. A plain list of conditions gets heat maps, unless a panel names its axis.
+
+        Args:
+            panels: panels to use instead of the study's.
+            options: as for ``plot``.
+        """
+        return draw_figure(self._edited_results(), panels, options)
+
+    def plot(
+        self, metric: str | None = None, against: str | list[str] = "round", **options: Unpack[Options]
+    ) -> Figure:
+        """Draw a metric in a panel for each horizontal axis.
+
+        A line is the mean over a variant's seeds. Its band goes from the minimum to the maximum over these seeds; it is
+        neither a standard deviation nor a confidence interval.
+
+        Args:
+            metric: a column of the metrics; None for the ``headline``.
+            against: columns for the horizontal axes, such as "round", "bits_up" or "sim_seconds". "bandwidth" draws
+                the time to the study's target at each of ``Devices.bandwidths``, and "condition" a heat map.
+            options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
+                xlabel, ylabel and title; labels, with a name for each line.
+
+        Raises:
+            ConfigError: no such column, or an option does not fit.
+        """
+        panel = Panel(metric, (against,) if isinstance(against, str) else tuple(against))
+        return self.figure((panel,), **options)
+
+
+def _build_variants(
+    tree: dict[str, Any], block: written.StudyConfig, seeds: int
+) -> tuple[Grid | None, dict[str, Simulation], dict[str, Any] | None]:
+    """Return the grid of a study's file, its experiments by label, and the fields of its tuning with their spaces."""
+    tune = written.tuning_fields(block.tune)
+
+    def merge(variant: str, changes: tuple[Changes, ...]) -> dict[str, Any]:
+        steps = written.split_spaces(variant, (block.variants[variant], *changes))[0]
+        return functools.reduce(merge_changes, steps, tree)
+
+    def build(variant: str, changes: tuple[Changes, ...], label: str = "") -> Simulation:
+        steps, over = written.split_spaces(label, (block.variants[variant], *changes))
+        if tune is None:
+            return written.variant(tree, label, *steps)
+        from raysim.tuning import for_study
+
+        return for_study.complete_variant(tree, label, steps, tune, over)
+
+    grid = Grid.without_conditions(block.variants)
+    conditions: dict[str, tuple[Changes, ...]] = {"": ()}
+    if block.conditions:
+        grid, conditions = read_conditions(block.conditions, block.variants, seeds)
+    made = {}
+    spaces = {}
+    for label, condition, variant in grid.cells():
+        spaces[label] = written.split_spaces(label, (block.variants[variant], *conditions[condition]))[1]
+        with explain_condition(variant, conditions[condition], grid.variants, build):
+            made[label] = build(variant, conditions[condition], label)
+    if not block.conditions:
+        return None, made, None if tune is None else written.with_own_spaces(tune, spaces)
+    grid = with_overwrites(grid, conditions, made, build=build, merge=merge)
+    return grid, made, None if tune is None else spaces_by_cell(tune, grid, spaces)

@@ -1,0 +1,480 @@
+"""The tables of a study that has run."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Protocol
+
+import pandas as pd
+
+from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.study import budgets, validation
+from raysim._jobs.study.ablations import Derived
+from raysim._jobs.study.comparable_metrics import Meanings
+from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.paired_differences import difference_numbers, difference_table
+from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
+from raysim._jobs.study.run_outcomes import read_samples
+from raysim._jobs.study.table_cells import Cells, tabulate_columns
+from raysim._jobs.study.variants import HEAT_MAP, Panel
+from raysim._jobs.study.verdict import ONE_SEED, WITHIN, describe_verdicts, quote_few
+from raysim._report.bandwidth import tables_of_times
+from raysim._report.formatted_table import WrittenTable, cross_table, transpose
+from raysim._report.headline_metric import headline, headlines, notes, shown_first
+from raysim._report.run_scoring import At, window_of
+from raysim._report.tables import (
+    Runs,
+    all_tables,
+    final_values,
+    require_column,
+    shown_columns,
+    summarise_runs,
+)
+from raysim._report.units import PRIVACY, Mode, direction, is_cost, is_total, label
+
+
+class TuningFacts(Protocol):
+    """What a study's tests and its protocol need to know of its tuning."""
+
+    def luck_by_label(self, column: str) -> dict[str, float]:
+        """Return by label the relative standard deviation that the luck of tuning gives a column."""
+        ...
+
+    def includes(self, general: str, special: str) -> bool:
+        """Return whether one label is the other's special case."""
+        ...
+
+    def shortage(self, label: str) -> tuple[int, int] | None:
+        """Return the trials of a search that has not converged, and about how many it needs; else None."""
+        ...
+
+    def fields(self, label: str) -> list[str]:
+        """Return the paths that were tuned."""
+        ...
+
+
+@dataclass(frozen=True)
+class StudyTables:
+    """A study's runs, with what decides its tables; see ``Study`` for the fields.
+
+    Args:
+        variants: the experiments as they are written, within the budget.
+        layout: the variants and conditions that are shown.
+        every_run: the metrics by label, also those of ablations and sensitivity.
+        tuning: what the tests must know of the tuning; None if there was none.
+        further: returns tables that follow the final values, such as the chosen values.
+        meanings: tells which variants can be compared by a column.
+        tuned_by: the column that the user has named to tune by, and its direction.
+        at: "last", "best", or a number of last evaluations, as in ``tune``.
+        remarks: sentences on the runs, for the foot of the final values.
+        derived: its ablations and the variants of its sensitivity.
+        order: all variants; a variant's place decides its colour.
+        best_by: the column and direction by which each run's best round is chosen, if tuning has not chosen one.
+        folders: the names of the runs' folders, by label.
+    """
+
+    name: str
+    variants: Mapping[str, Simulation]
+    every_run: Runs
+    seeds: int
+    panels: tuple[Panel, ...]
+    columns: tuple[str, ...]
+    layout: Grid
+    target: dict[str, float] | None
+    budget: dict[str, float] | None
+    baseline: str
+    tuning: TuningFacts | None
+    further: Callable[[], list[WrittenTable]]
+    meanings: Meanings
+    tuned_by: tuple[str, Mode] | None
+    at: At
+    remarks: Sequence[str]
+    transpose: bool
+    derived: Sequence[Derived]
+    order: Sequence[str]
+    best_by: tuple[str, Mode] | None
+    folders: Mapping[str, tuple[str, ...]]
+
+    @property
+    def grid(self) -> Grid | None:
+        """The layout, if it has conditions."""
+        return None if self.layout.conditions == ("",) else self.layout
+
+    @functools.cached_property
+    def curves(self) -> Runs:
+        """The whole runs that are shown."""
+        return {name: self.every_run[name] for name, _, _ in self.layout.cells() if name in self.every_run}
+
+    @functools.cached_property
+    def runs(self) -> Runs:
+        """The shown runs, cut at the round at which they are compared."""
+        if (by := self.best_by) is None:
+            return self.curves
+        require_column(self.curves, by[0])
+        return {name: [validation.until_best(t, *by) for t in tables] for name, tables in self.curves.items()}
+
+    @functools.cached_property
+    def ablations(self) -> StudyTables | None:
+        """The ablations beside the variant that they start from."""
+        return self._of_derived("ablations", [each for each in self.derived if not each.field])
+
+    @functools.cached_property
+    def sensitivity(self) -> StudyTables | None:
+        """The same for the variants with one changed value."""
+        return self._of_derived("sensitivity", [each for each in self.derived if each.field])
+
+    def _of_derived(self, title: str, derived: list[Derived]) -> StudyTables | None:
+        """Return the tables of ablations or sensitivity. These are not tuned, so they share their luck."""
+        if not derived:
+            return None
+        layout = replace(self.layout, variants=(derived[0].of, *(each.name for each in derived)))
+        tables = replace(
+            self, name=f"{self.name}, {title}", layout=layout, baseline=derived[0].of, derived=derived
+        )
+        return replace(tables, tuning=None, further=list, remarks=()) if tables.curves else None
+
+    @property
+    def last(self) -> int:
+        """The number of last evaluations whose mean is a final value."""
+        return window_of(self.at) or 1
+
+    def numbers(self) -> pd.DataFrame:
+        """Return a row per variant, each metric beside its standard deviation."""
+        rounds = ("round",) if self.target else self._rounds
+        return summarise_runs(
+            self.runs, (*self.ranked_metrics(), *rounds, *self.columns), self.target, self.last
+        )
+
+    def compared_columns(self) -> list[str]:
+        """Return the columns in which variants are compared with the baseline."""
+        if self.grid is not None:
+            return self._two_way_columns()
+        columns = shown_columns(self.numbers(), all_tables(self.runs), self._named_columns())
+        return [name for name in columns if name != "seconds"]
+
+    @functools.cached_property
+    def _tests(self) -> dict[str, PairwiseTests]:
+        return {}
+
+    def tests(self, column: str) -> PairwiseTests:
+        """Return the tests of all pairs of variants in a column."""
+        if column not in self._tests:
+            luck = self.tuning.luck_by_label(column) if self.tuning else {}
+            self._tests[column] = PairwiseTests(
+                column,
+                samples=read_samples(self.runs, column, self.target, self.last, luck),
+                mode=None if self._is_length(column) else self._direction(column),
+                grid=self.layout,
+                is_comparable=lambda *pair: not self.meanings.differing_fields(column, pair),
+                # A special case may well cost less for the same results.
+                includes=lambda *pair: bool(
+                    self.tuning and self._follows_training(column) and self.tuning.includes(*pair)
+                ),
+                shortage=lambda label: self.tuning.shortage(label) if self.tuning else None,
+            )
+        return self._tests[column]
+
+    def _is_length(self, column: str) -> bool:
+        """Return whether a column only says where the runs ended, so that less of it is no better."""
+        is_asked_for = bool(self.target) or column in (self.tuned_by or ())
+        return not is_asked_for and column in ("round", *(self.budget or ()))
+
+    def _follows_training(self, column: str) -> bool:
+        return not is_cost(column) or (column == "round" and bool(self.target))
+
+    def difference_numbers(self) -> pd.DataFrame:
+        """Return each variant's differences to the baseline; see ``Study.differences``."""
+        return difference_numbers(list(map(self.tests, self.compared_columns())), self.baseline)
+
+    def judged_columns(self) -> list[str]:
+        """Return the columns that get a verdict."""
+        if self.grid is not None:
+            return [self.main_column()]
+        ranked = list(self.ranked_metrics())
+        if self.target:
+            costs = list(filter(is_total, self.compared_columns()))
+            ranked = ranked if self.tuned_by else []
+            if set(ranked).isdisjoint(costs):  # the target asks for costs in any case
+                ranked += costs
+        return ranked
+
+    def differences(self) -> WrittenTable:
+        """Return the paired differences with units, and below them the verdict."""
+        columns = self.compared_columns()
+        ranked = self.judged_columns()
+        if self.grid is None and self.target:
+            columns = list(dict.fromkeys([*filter(is_total, columns), *ranked]))
+        table = difference_table(self.name, list(map(self.tests, columns)), self.baseline, ranked)
+        conditions: list[str | None] = list(self.layout.conditions)
+        if len(conditions) > 1:
+            conditions.append(OVERALL)
+        verdicts = describe_verdicts((self.tests(self.deciding_column()), each) for each in conditions)
+        return replace(table, notes=(*table.notes, *verdicts, *self.describe_other_winners()))
+
+    def deciding_column(self) -> str:
+        """Return the column of the verdict: the main one, unless the variants are ranked by another."""
+        main = self.main_column()
+        if self.grid is not None:
+            return main
+        if self.tuned_by and self.tuned_by[0] in self.ranked_metrics():
+            return self.tuned_by[0]
+        judged = sorted(self.judged_columns(), key=lambda name: name != main)
+        return next((name for name in judged if self.tests(name).best()), main)
+
+    def describe_other_winners(self) -> Iterator[str]:
+        """Yield the other columns by which the winner of the verdict is clearly beaten."""
+        winners = self.tests(self.deciding_column()).best() if self.grid is None else []
+        for tests in map(self.tests, self.judged_columns() if winners else ()):
+            better = [each for each in tests.best() if tests.answer(each, winners[0]) == "better"]
+            if better and set(better).isdisjoint(winners):
+                yield f'By {label(tests.column)}, "{winners[0]}" loses to {quote_few(better)}.'
+
+    def differences_for_paper(self) -> WrittenTable:
+        """Return the differences; under conditions those of the main column, with a row for each condition."""
+        table = self.differences()
+        heading = label(self.main_column())
+        if self.grid is None or heading not in table.columns or not table.rows:
+            return table
+        texts = {row[0]: row[table.columns.index(heading)] for row in table.rows}
+        levels = self.grid.levels()
+        cells = {(levels[c], (v,)): texts[name] for name, c, v in self.grid.cells() if name in texts}
+        names = tuple(self.grid.axes) or ("condition",), ("variant",)
+        return cross_table(f"{table.title}. Metric: {heading}", names, cells)
+
+    def ranked_metrics(self) -> dict[str, Mode]:
+        """Return the columns that decide which variant is the best, each with its direction."""
+        if self.tuned_by and self._is_measured(self.tuned_by[0]):
+            return dict([self.tuned_by])
+        tables = all_tables(self.runs)
+        names = [*shown_first(tables), *(panel.metric for panel in self.panels if panel.metric)]
+        if self.meanings.differing_fields(headline(tables), self.runs):
+            names += [metric.column for metric in self._evaluation.metrics]
+        ranked: dict[str, Mode] = {}
+        for name in names:
+            if self._is_measured(name) and not is_total(name) and (mode := self._direction(name)):
+                ranked[name] = mode
+        if len(ranked) > 1 and all(panel.metric != "train_loss" for panel in self.panels):
+            ranked.pop("train_loss", None)  # it only stands in where nothing is measured on test examples
+        return ranked
+
+    @property
+    def _evaluation(self) -> Evaluation:
+        return next(iter(self.variants.values())).evaluation
+
+    def _direction(self, column: str) -> Mode | None:
+        if self.tuned_by and column == self.tuned_by[0]:
+            return self.tuned_by[1]
+        return (
+            self._evaluation.direction(column) or direction(column) or ("min" if is_total(column) else None)
+        )
+
+    def _is_measured(self, column: str) -> bool:
+        return all(any(column in table for table in tables) for tables in self.runs.values())
+
+    def metrics(self) -> list[str]:
+        """Return the metric of each panel."""
+        return [panel.metric or headline(all_tables(self.runs)) for panel in self.panels]
+
+    def pairs(self) -> list[tuple[str, str]]:
+        """Return the vertical and the horizontal column of each panel."""
+        return [(y, x) for y, panel in zip(self.metrics(), self.panels, strict=True) for x in panel.against]
+
+    def curve_pairs(self) -> list[tuple[str, str]]:
+        """Return the same with curves in the place of heat maps."""
+        return [(y, "round" if x == HEAT_MAP else x) for y, x in self.pairs()]
+
+    def main_column(self) -> str:
+        """Return the column of a paper's first table."""
+        if self.target:
+            return self._costs()[0]
+        comparable = self.ranked_metrics().keys() - self.incomparable_columns().keys()
+        return next((name for name in self._two_way_columns() if name in comparable), self.metrics()[0])
+
+    def _costs(self) -> list[str]:
+        """The costs of a target under conditions: that of tuning, those of the panels, and the usual ones."""
+        named = [*(self.tuned_by or ())[:1], *(x for _, x in self.pairs()), "round", "sim_seconds", "bits_up"]
+        return [
+            name
+            for name in dict.fromkeys(named)
+            if self.target and is_total(name) and self._is_measured(name)
+        ]
+
+    def cells(self, column: str) -> Cells:
+        """Return a column's values, and the best of them.
+
+        Raises:
+            ConfigError: no run has such a column.
+        """
+        for name in (column, *(self.target or ())):
+            require_column(self.runs, name)
+        target = self.target if is_cost(column) else None
+        return Cells(self.runs, self.tests(column), self.baseline, target, self.folders)
+
+    def _named_columns(self) -> list[str]:
+        """The columns that the study names anywhere."""
+        return [*self.columns, *self.metrics(), *(self.target or ()), *self.ranked_metrics()]
+
+    def _two_way_columns(self) -> list[str]:
+        """Under conditions, the columns that get a table."""
+        is_default = any(panel.metric is None for panel in self.panels)
+        lacks_verdict = is_default and (self.incomparable_columns() or self.metrics()[0] == "train_loss")
+        ranked = self.ranked_metrics() if self.tuned_by or lacks_verdict else ()
+        private = [name for name in PRIVACY if any(name in table for table in all_tables(self.runs))]
+        return list(
+            dict.fromkeys([*self.metrics(), *ranked, *self._costs(), *self._rounds, *self.columns, *private])
+        )
+
+    @property
+    def _rounds(self) -> tuple[str, ...]:
+        may_differ = self.at == "best" or any(simulation.stop for simulation in self.variants.values())
+        return ("round",) if may_differ else ()
+
+    def _groups(self) -> dict[str, list[str]]:
+        """The labels that are compared with each other, by condition."""
+        groups: dict[str, list[str]] = {}
+        for name, condition, _ in self.layout.cells():
+            if name in self.runs:
+                groups.setdefault(condition, []).append(name)
+        return groups
+
+    def incomparable_columns(self) -> dict[str, list[str]]:
+        """Return the main columns that mean different things for the variants, each with the fields that cause it."""
+        found = {}
+        for column in dict.fromkeys([*headlines(all_tables(self.runs)), *self._named_columns()]):
+            fields = [
+                path
+                for group in self._groups().values()
+                for path in self.meanings.differing_fields(column, group)
+            ]
+            found |= {column: list(dict.fromkeys(fields))} if fields else {}
+        return found
+
+    def corrections(self, is_of_release_6: bool) -> list[str]:
+        """Return in words where the verdict of release 0.7, or of one up to 0.6, was wrong."""
+        if is_of_release_6:
+            return self._corrections_since_release_6()
+        found = self.difference_numbers().query("p_value >= 0 and not clear")
+        was_certain = (found["low"] == found["high"]) & (found["difference"] != 0)
+        reasons = ["a difference that is the same on all seeds may be chance"] * bool(was_certain.any())
+        if self.grid and found["difference"].isna().to_numpy().any():
+            reasons.append("a run that diverges or misses the target is no loss by itself")
+        return reasons
+
+    def _corrections_since_release_6(self) -> list[str]:
+        usual = headlines(all_tables(self.runs))
+        decides = [] if self.target and not self.tuned_by else list(self.ranked_metrics())
+        is_other = bool(self.tuned_by) or usual == ["train_loss"]
+        reasons = [f"it goes by the {label(name)}" for name in decides if name not in usual and is_other]
+        reasons += [f"the {label(name)} cannot be compared" for name in self.incomparable_columns()]
+        reasons += ["the target counts under conditions too"] if self.grid and self.target else []
+        found = self.difference_numbers()
+        if (((found["low"] > 0) | (found["high"] < 0)) & ~found["clear"].astype(bool)).any():
+            reasons.append("it allows for the number of comparisons, and for the tuning variance")
+        return reasons + ([f"values are means of the last {self.last} evaluations"] if self.last > 1 else [])
+
+    def all_tables(self) -> list[WrittenTable]:
+        """Return the final values, the times to the target, the differences, the ablations and the sensitivity."""
+        return [*self._of_methods(), *self.derived_tables()]
+
+    def derived_tables(self) -> list[WrittenTable]:
+        """Return a table of the ablations and one of the sensitivity, as far as there are any."""
+        return [next(iter(each.for_paper().values())) for each in (self.ablations, self.sensitivity) if each]
+
+    def times_to_target(self) -> list[WrittenTable]:
+        """Return the time at each bandwidth, for each condition."""
+        tables = []
+        for condition in self._groups():
+            runs = self.layout.under(condition, self.runs)
+            tables += tables_of_times(runs, self.target, self.layout.label(self.name, condition))
+        return tables
+
+    def _of_methods(self) -> list[WrittenTable]:
+        *tables, last = [*self.final_values(), *self.times_to_target()]
+        if len(self.grid.variants if self.grid else self.runs) < 2:
+            return [*tables, last]
+        if self.seeds > 1:
+            return [*tables, last, self.differences()]
+        return [*tables, replace(last, notes=(*last.notes, ONE_SEED))]
+
+    def final_values(self, main_first: bool = False) -> list[WrittenTable]:
+        """Return the final values with units, and the further tables; with ``main_first`` the first has the notes."""
+        if self.grid is None:
+            tables = [self._plain_table()]
+        else:
+            columns = self._two_way_columns()
+            if main_first:
+                columns = dict.fromkeys([self.main_column(), *columns])
+            tables = [self.cells(name).table(self.name, self.transpose) for name in columns]
+        said = (*notes(all_tables(self.runs)), *self.measure_notes(), *self.remarks, *self._explain_marks())
+        place = 0 if main_first else -1
+        tables[place] = replace(tables[place], notes=said)
+        return [*tables, *self.further()]
+
+    def _plain_table(self) -> WrittenTable:
+        numbers = self.numbers()
+        runs = all_tables(self.runs)
+        table = final_values(numbers, self.name, self.target, tables=runs, named=self._named_columns())
+        rows = [list(row) for row in table.rows]
+        places = {row[0]: i for i, row in enumerate(rows)}
+        bold = set()
+        underlined = set()
+        for j, column in enumerate(shown_columns(numbers, runs, self._named_columns()), 1):
+            if self._is_ranked(column):
+                cells = self.cells(column)
+                bold |= {(places[variant], j) for variant in cells.best("")}
+                underlined |= {(places[variant], j) for variant in cells.close_to_best("")}
+                for row in rows:
+                    row[j] += cells.speed_up(row[0], "")
+        folders = [
+            (i, j, self.folders.get(v, ())) for v, i in places.items() for j in range(1, len(table.columns))
+        ]
+        table = replace(
+            table,
+            rows=tuple(map(tuple, rows)),
+            bold=frozenset(bold),
+            underlined=frozenset(underlined),
+            runs=tuple(folders),
+        )
+        return transpose(table) if self.transpose else table
+
+    def _is_ranked(self, column: str) -> bool:
+        return len(self.runs) > 1 and (column in self.ranked_metrics() or column in self._costs())
+
+    def for_paper(self) -> dict[str, WrittenTable]:
+        """Return the tables of results by column, the main one first. They have units in their headings."""
+        main = self.main_column()
+        columns = [self.cells(name) for name in dict.fromkeys([main, *self.compared_columns()])]
+        said = (*self.measure_notes(), *self.remarks, *self._explain_marks())
+        if self.grid is not None:
+            return {c.tests.column: replace(c.table(self.name, self.transpose), notes=said) for c in columns}
+        ranked = [c for c in columns if self._is_ranked(c.tests.column)]
+        table = tabulate_columns(self.name, columns, ranked, self.transpose)
+        return {main: replace(table, notes=said)}
+
+    def _explain_marks(self) -> Iterator[str]:
+        if self.grid and self.seeds > 1 and len(self.grid.variants) > 1:
+            yield (
+                "Bold: the best mean. Underlined: those that it does not beat. The answers are against "
+                f'"{self.baseline}", and equal means {WITHIN}.'
+            )
+
+    def measure_notes(self) -> Iterator[str]:
+        """Yield sentences on what a value is."""
+        if self.budget:
+            yield budgets.describe_budget(self.budget, self.curves, self.variants)
+        if self.last > 1:
+            yield f"A final value is the mean of a run's last {self.last} evaluations."
+        if self.best_by:
+            yield f"Each run counts up to its round with the best {label(self.best_by[0])}."
+        elif self.at == "best":
+            yield "Each variant ends at the round that was its best in tuning."
+        if found := self.incomparable_columns():
+            fields = dict.fromkeys(path for paths in found.values() for path in paths)
+            yield (
+                f"The variants differ in {' and '.join(fields)}, so their {' and '.join(map(label, found))} "
+                f"{'is' if len(found) == 1 else 'are'} not comparable, and get{'s' if len(found) == 1 else ''} no "
+                "difference or verdict."
+            )

@@ -1,0 +1,212 @@
+"""One column of the metrics as the cells of a table: each variant under each condition."""
+
+from __future__ import annotations
+
+import functools
+import math
+import statistics
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import get_args
+
+import numpy as np
+
+from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.pairwise_tests import OVERALL, Answer, PairwiseTests
+from raysim._report.figures.axis_range import ON_AN_AXIS, GoodRange
+from raysim._report.formatted_table import Key, WrittenTable, cross_table
+from raysim._report.paired_statistics import is_tie
+from raysim._report.tables import Runs, has_diverged
+from raysim._report.targets import in_words
+from raysim._report.units import axis_label, direction, is_cost, is_count, scale
+
+
+@dataclass(frozen=True)
+class Cells:
+    """The values of a column.
+
+    Args:
+        runs: metrics by label.
+        tests: the column's values, and which of them differ clearly.
+        baseline: the variant over which wins and speed-ups are counted.
+        target: that up to which this column counts, if it does.
+        folders: the names of the runs' folders, by label.
+        is_tested: False to show only means and ranks.
+    """
+
+    runs: Runs
+    tests: PairwiseTests
+    baseline: str
+    target: dict[str, float] | None = None
+    folders: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    is_tested: bool = True
+
+    @property
+    def grid(self) -> Grid:
+        """The variants and conditions."""
+        return self.tests.grid
+
+    @functools.cached_property
+    def means(self) -> dict[str, float]:
+        """The mean over seeds by label; NaN unless all seeds have a value."""
+        return {label: float(np.mean(self.values(label))) for label in self.runs}
+
+    @functools.cached_property
+    def divisor_and_unit(self) -> tuple[float, str]:
+        """The divisor and the unit that all cells share."""
+        largest = max((abs(mean) for mean in self.means.values() if math.isfinite(mean)), default=0.0)
+        return scale(self.tests.column, largest)
+
+    @property
+    def heading(self) -> str:
+        """What the cells show, with their unit."""
+        return axis_label(self.tests.column, self.divisor_and_unit[1])
+
+    @property
+    def seeds(self) -> int:
+        """The most runs in a cell."""
+        return max(map(len, self.runs.values()))
+
+    @property
+    def spread(self) -> str:
+        """What the numbers in a cell are."""
+        text = f"mean ± standard deviation of {self.seeds} seeds" if self.seeds > 1 else "one seed"
+        return (
+            f"{text}; spent until {in_words(self.target)}, with the speed-up over {self.baseline}"
+            if self.target
+            else text
+        )
+
+    def values(self, label: str) -> list[float]:
+        """Return the value of each seed."""
+        return list(self.tests.samples[label].values.values())
+
+    def best(self, condition: str) -> list[str]:
+        """Return the variants with the best mean, if they have rivals."""
+        return self.tests.best(condition) if len(self.grid.under(condition, self.runs)) > 1 else []
+
+    def close_to_best(self, condition: str) -> list[str]:
+        """Return the variants that are not significantly worse than the best."""
+        return self.tests.close_to_best(condition) if self.is_tested and self.best(condition) else []
+
+    def texts(self, condition: str) -> dict[str, str]:
+        """Return each variant's cell."""
+        means = self.grid.under(condition, self.means)
+        own = self._count_decimals(list(means.values()))
+        decimals = (
+            own if own > self._decimals + 1 else self._decimals
+        )  # another data set may have another scale
+        texts = {
+            v: self._text(self.grid.label(v, condition), decimals) + self.speed_up(v, condition)
+            for v in means
+        }
+        return dict.fromkeys(self.grid.variants, "–") | texts
+
+    def speed_up(self, variant: str, condition: str) -> str:
+        """Return the baseline's mean cost of the target over a variant's, such as " (1.8×)"; "" if there is none."""
+        own, base = (
+            self.means.get(self.grid.label(v, condition), math.nan) for v in (variant, self.baseline)
+        )
+        if not (self.target and variant != self.baseline and own > 0 and base > 0):
+            return ""
+        return f" ({base / own:.1f}×)" if base >= own else f" ({base / own:#.2g}×)"
+
+    @functools.cached_property
+    def _decimals(self) -> int:
+        return self._count_decimals(list(self.means.values()))
+
+    def _count_decimals(self, means: list[float]) -> int:
+        """Return the decimals that show three digits of the largest mean, unless that is far worse than the rest."""
+        divisor, unit = self.divisor_and_unit
+        finite = [mean / divisor for mean in means if math.isfinite(mean)]
+        if not finite or (is_count(self.tests.column) and not unit):
+            return int(any(mean % 1 for mean in finite))
+        largest = GoodRange.of(finite, direction(self.tests.column), ON_AN_AXIS).largest
+        if unit == "%":  # a fraction has no outliers
+            largest = min(99.0, max(finite))
+        return min(6, max(0, 2 - math.floor(math.log10(largest)))) if largest > 0 else 0
+
+    def _text(self, label: str, decimals: int) -> str:
+        values = [value / self.divisor_and_unit[0] for value in self.values(label)]
+        known = sum(map(math.isfinite, values))
+        diverged = sum(map(has_diverged, self.runs[label]))
+        if diverged and not (self.target and known):
+            return "diverged" if diverged == len(values) else f"{diverged} of {len(values)} diverged"
+        if known < len(values):
+            is_missed = self.target and all(
+                c in self.runs[label][0] for c in (self.tests.column, *self.target)
+            )
+            return "–" if not is_missed else f"{known} of {len(values)} seeds" if known else "never"
+        mean = statistics.fmean(values)
+        style = f".{decimals}f" if abs(mean) < 1e7 else ".2e"
+        if len(values) == 1 or (is_cost(self.tests.column) and len(set(values)) == 1):
+            return f"{mean:{style}}"
+        return f"{mean:{style}} ± {statistics.stdev(values):{style}}"
+
+    def sum_up(self) -> dict[str, dict[str, str]]:
+        """Return each variant's mean rank, and its answers against the baseline, by heading.
+
+        Ranks count the conditions under which all variants ran and can be ranked. A cell without a value is the worst.
+        """
+        sign = -1 if self.tests.mode == "max" else 1
+        ranks: dict[str, list[float]] = {variant: [] for variant in self.grid.variants}
+        for condition in filter(self.best, self.grid.conditions):
+            means = self.grid.under(condition, self.means)
+            scores = {v: sign * mean if math.isfinite(mean) else math.inf for v, mean in means.items()}
+            for variant, own in scores.items() if len(scores) == len(ranks) else ():
+                places = (
+                    0.5 if is_tie(self.tests.column, own, other) else other < own for other in scores.values()
+                )
+                ranks[variant].append(0.5 + sum(places))
+        if len(ranks) < 2 or len(ranks.get(self.baseline, ())) < 2:
+            return {}
+        rows = {"mean rank": {variant: f"{statistics.fmean(each):.1f}" for variant, each in ranks.items()}}
+        if self.seeds > 1 and self.is_tested:
+            rivals = [variant for variant in self.grid.variants if variant != self.baseline]
+            rows["/".join(get_args(Answer))] = {variant: self._count_answers(variant) for variant in rivals}
+            rows["overall"] = {
+                variant: self.tests.answer(variant, self.baseline, OVERALL) for variant in rivals
+            }
+        return rows
+
+    def _count_answers(self, variant: str) -> str:
+        counts = Counter(self.tests.answer(variant, self.baseline, each) for each in self.grid.conditions)
+        return "/".join(str(counts[answer]) for answer in get_args(Answer))
+
+    def table(self, name: str, transposed: bool = False) -> WrittenTable:
+        """Return the two-way table. Named axes head the columns, and a plain list of conditions the rows."""
+        levels = self.grid.levels()
+        axes = tuple(self.grid.axes) or ("condition",)
+        texts: dict[Key, dict[str, str]] = {levels[c]: self.texts(c) for c in levels}
+        sums = self.sum_up()
+        texts |= {(*[""] * (len(axes) - 1), heading): row for heading, row in sums.items()}
+        cells = {((variant,), key): text for key, row in texts.items() for variant, text in row.items()}
+        bold = {((variant,), levels[c]) for c in levels for variant in self.best(c)}
+        underlined = {((variant,), levels[c]) for c in levels for variant in self.close_to_best(c)}
+        title = f"{name}: {'' if self.target else 'final '}{self.heading}, {self.spread}"
+        has_rows_of_conditions = transposed == bool(self.grid.axes)
+        runs = [
+            ((v,), levels[c], names) for c in levels for v, names in self.grid.under(c, self.folders).items()
+        ]
+        table = cross_table(
+            title, (("variant",), axes), cells, bold, has_rows_of_conditions, underlined, runs=runs
+        )
+        return replace(table, sums=len(sums) if has_rows_of_conditions else 0)
+
+
+def tabulate_columns(
+    name: str, columns: Sequence[Cells], ranked: Sequence[Cells], transposed: bool = False
+) -> WrittenTable:
+    """Return several columns of a study without conditions, with marks in the ``ranked`` ones."""
+    return cross_table(
+        f"{name}: final values, {columns[0].spread}",
+        (("variant",), ("",)),
+        {((v,), (c.heading,)): text for c in columns for v, text in c.texts("").items()},
+        bold={((v,), (c.heading,)) for c in ranked for v in c.best("")},
+        transposed=transposed,
+        underlined={((v,), (c.heading,)) for c in ranked for v in c.close_to_best("")},
+        runs=[
+            ((v,), (c.heading,), names) for c in columns for v, names in c.grid.under("", c.folders).items()
+        ],
+    )

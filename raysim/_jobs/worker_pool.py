@@ -1,0 +1,266 @@
+"""A job's queue of calls, with its retries and its stop. It is the same for all kinds of process."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import time
+import warnings
+from abc import ABC, abstractmethod
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Collection, Hashable
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from typing import Any, Generic, TypeVar
+
+from raysim._coordinator.call_context import Answer, JobStopped
+from raysim._coordinator.coordinator import RETRIES
+from raysim._coordinator.worker_group import HostLost
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import InfrastructureWarning
+from raysim._jobs.event_reporting import notify
+from raysim._report.units import duration
+
+GRACE = 25.0  # seconds in which calls may reach a checkpoint after a signal. Slurm usually kills after 30
+SILENCE = 300.0  # seconds without a round after which a run is named, unless the job's rounds are that slow
+
+
+@dataclass(eq=False)
+class Call:
+    """The arguments of ``Runner.call``, and what has become of it."""
+
+    function: Callable[[], Any]
+    affinity: Hashable
+    name: str
+    future: Future[Answer] = field(default_factory=Future)
+    lost_on: list[str] = field(default_factory=list)
+    memory_kills: int = 0
+
+
+class Process(ABC):
+    """The place of one worker. ``node`` is "" while it waits for one, and ``name`` until the worker is ready."""
+
+    node = ""
+    name = ""
+    call: Call | None = None
+    affinity: Hashable = None
+    active_at = 0.0
+    is_silent = False
+    is_leaving = False
+    failed_starts = 0
+
+    @property
+    def is_free(self) -> bool:
+        """True if it can take a call."""
+        return bool(self.name) and not (self.call or self.is_leaving)
+
+    @abstractmethod
+    def send(self, function: Callable[[], Any], at_once: int) -> None:
+        """Begin a call, as one of so many that run side by side."""
+
+    @abstractmethod
+    def stop(self) -> None:
+        """Ask the call in progress to write a checkpoint and end."""
+
+    @abstractmethod
+    def restart(self) -> None:
+        """Replace the worker by a new one."""
+
+
+P = TypeVar("P", bound=Process)
+
+
+class Pool(ABC, Generic[P]):
+    """Gives calls to at most ``max_workers`` processes, which start when they are needed. Only ``advance`` acts."""
+
+    idle_seconds = math.inf  # after which a process without work ends
+
+    def __init__(self, max_workers: int) -> None:
+        self._max_workers = max_workers
+        self._limit = max_workers
+        self._processes: list[P] = []
+        self._unanswered: set[Call] = set()
+        self._queues: OrderedDict[Hashable, deque[Call]] = OrderedDict()
+        self._deadline = math.inf
+        self._patience = SILENCE
+
+    @abstractmethod
+    def _add_process(self) -> P:
+        """Ask for a process, without waiting for it."""
+
+    @abstractmethod
+    def _end_processes(self, processes: list[P]) -> None:
+        """End processes, and free their resources."""
+
+    @abstractmethod
+    def _listen(self, seconds: float) -> None:
+        """Wait at most so long for news of the processes, and pass it to the methods that begin with ``_on``."""
+
+    def _live_nodes(self) -> Collection[str]:
+        return {process.node for process in self._processes}
+
+    def now(self) -> float:
+        """Return the time in seconds."""
+        return time.monotonic()
+
+    def submit(self, call: Call) -> Future[Answer]:
+        """Queue a call."""
+        self._unanswered.add(call)
+        self._queues.setdefault(call.affinity, deque()).append(call)
+        return call.future
+
+    def count_free(self) -> int:
+        """Return how many further calls could begin at once."""
+        return max(0, self._limit - len(self._unanswered))
+
+    def stop(self) -> None:
+        """Begin no more calls, and give those in progress ``GRACE`` for a checkpoint. A signal handler may call it."""
+        self._deadline = min(self._deadline, self.now() + GRACE)
+
+    def close(self) -> None:
+        """End all processes and calls now."""
+        self._remove(list(self._processes))
+        for call in list(self._unanswered):
+            self._resolve(call, Answer(error=JobStopped()))
+
+    def advance(self, seconds: float) -> None:
+        """Hand out calls, and wait at most so long for answers."""
+        if self._deadline == math.inf:
+            self._resize()
+            self._dispatch()
+        elif self.now() > self._deadline or not any(process.call for process in self._processes):
+            self.close()
+            return
+        else:
+            for process in self._processes:
+                self._dismiss(process)
+        self._listen(seconds)
+        self._name_silent_runs()
+
+    def _resize(self) -> None:
+        self._remove([process for process in self._processes if process.is_leaving and not process.call])
+        wanted = min(self._limit, len(self._unanswered))
+        while len(self._processes) < wanted:
+            self._processes.append(self._add_process())
+        by_use = sorted(self._processes, key=lambda each: (not each.call, not each.name, not each.node))
+        surplus = []
+        for position, process in enumerate(by_use):
+            if process.call:
+                continue
+            if position < wanted:
+                process.active_at = self.now()
+            elif position >= self._limit or self.now() - process.active_at > self.idle_seconds:
+                surplus.append(process)
+        self._remove(surplus)
+
+    def _remove(self, processes: list[P]) -> None:
+        if processes:
+            self._end_processes(processes)
+            self._processes = [each for each in self._processes if each not in processes]
+
+    def _dispatch(self) -> None:
+        for process in self._processes:  # always the first ones, so that the others stay idle and end
+            while process.is_free and self._queues:
+                call = self._take_call(process)
+                try:
+                    process.send(call.function, min(self._limit, len(self._unanswered)))
+                except Exception as error:  # it cannot be pickled
+                    self._resolve(call, Answer(error=error))
+                    continue
+                process.call = call
+                process.affinity = call.affinity
+                process.active_at = self.now()
+                process.is_silent = False
+
+    def _take_call(self, process: P) -> Call:
+        """Calls without affinity go first, then those whose data this process has, then those that fewest have."""
+        affinity = None if None in self._queues else process.affinity
+        if affinity not in self._queues:
+            holders = Counter(each.affinity for each in self._processes)
+            affinity = min(itertools.islice(self._queues, len(holders)), key=lambda key: holders[key])
+        call = self._queues[affinity].popleft()
+        if not self._queues[affinity]:
+            del self._queues[affinity]
+        return call
+
+    def _repeat(self, call: Call, why: str) -> None:
+        self._queues.setdefault(None, deque()).appendleft(call)
+        notify(f"A run {why}, and continues from its checkpoint, if it has one: {call.name}.", may_recur=True)
+
+    def _resolve(self, call: Call, answer: Answer) -> None:
+        self._unanswered.remove(call)
+        call.future.set_result(answer)
+
+    def _dismiss(self, process: P) -> None:
+        if process.call and not process.is_leaving:
+            process.stop()
+        process.is_leaving = True
+
+    def _name_silent_runs(self) -> None:
+        for process in self._processes:
+            silence = self.now() - process.active_at
+            if process.call and silence > self._patience and not process.is_silent:
+                process.is_silent = True
+                warnings.warn(
+                    f"No round has ended for {duration(silence)} in {process.call.name}. If it hangs, kill "
+                    f"{process.name} with `kill -ABRT`; the run then continues from its checkpoint.",
+                    InfrastructureWarning,
+                    stacklevel=2,
+                )
+
+    def _on_message(self, process: P, message: str | bool | Answer | Callable[[], object]) -> None:
+        """A worker sends its name when it is ready, then whether it has ended a round, its output, and answers."""
+        call = process.call
+        if callable(message):
+            message()
+        elif isinstance(message, str):
+            process.name = message
+            process.failed_starts = 0
+        elif call and message:
+            self._patience = max(self._patience, 3 * (self.now() - process.active_at))
+            process.active_at = self.now()
+        if call and isinstance(message, Answer):
+            process.call = None
+            is_drained = process.is_leaving and self._deadline == math.inf
+            if is_drained and isinstance(message.error, KeyboardInterrupt):
+                self._repeat(call, "left a node that is shutting down")
+            else:
+                self._resolve(call, message)
+
+    def _on_loss(self, process: P, why: str, is_memory: bool = False) -> None:
+        call = process.call
+        process.call = None
+        process.failed_starts += not process.name
+        process.name = ""
+        if self._deadline < math.inf:
+            return
+        if is_memory and sum(each.node == process.node for each in self._processes) > 1:
+            self._shrink(process, call)
+            return
+        alive = self._live_nodes()
+        if process.failed_starts > RETRIES and process.node in alive:
+            raise ConfigError(f"The job's processes cannot start: {why}.")
+        if call:
+            call.lost_on.append(process.node)
+            deaths = sum(node in alive for node in call.lost_on)  # Ray may learn late that a node is gone
+            if deaths <= RETRIES:
+                self._repeat(call, "lost its process" if process.node in alive else "lost its node")
+            else:
+                self._resolve(call, Answer(error=HostLost(f"Its process died {deaths} times: {why}.")))
+                if call.memory_kills:  # this run was too large, not the pool
+                    self._limit = self._max_workers
+        process.restart()
+
+    def _shrink(self, process: P, call: Call | None) -> None:
+        """The step doubles with each kill of one call, so that a run which needs the whole machine soon has it."""
+        placed = sum(bool(each.node) for each in self._processes)
+        step = 2**call.memory_kills if call else 1
+        self._limit = max(1, min(self._limit, placed - step))
+        self._remove([process])
+        notify(
+            f"A process was killed, probably for lack of memory. The job goes on with {self._limit}.",
+            may_recur=True,
+        )
+        if call:
+            call.memory_kills += 1
+            self._repeat(call, "lost its process")

@@ -1,0 +1,280 @@
+"""Judges a run by its rows of metrics: its value, and whether it diverged, got stuck or left its budget unspent.
+
+Studies, sweeps, regimes and papers all ask here, so that they agree. A value comes from the rounds that were asked for.
+If the metric was not measured there, the value is missing.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal
+
+from raysim._report import units
+from raysim._report.columns import known_column
+from raysim._report.targets import HOW, first_reached
+
+if TYPE_CHECKING:
+    from pandas import DataFrame
+
+At = str | dict[str, float]
+""""last", "best", {"last": N}, a budget such as {"bits_up": 1e9}, or a target such as {"accuracy": 0.9}."""
+Row = Mapping[str, Any]
+"""The metrics of one evaluated round."""
+Budget = tuple[str, float]
+"""The column of a cost, and its limit."""
+
+LEARNT = 0.9  # a run whose loss stays above this share of the initial one may have learnt nothing
+EXPLODED = 3.0  # and one whose loss is so many times the initial one is on its way to diverge
+_OF_CLIENTS = re.compile(r"(val_|kind\d+_)?(client|server|own|tuned|unseen)_")
+
+# ---- the forms of `at` ---------------------------------------------------------------------------------------------
+
+
+def window_of(at: At) -> int | None:
+    """Return the number of last evaluations that are averaged; None for another form."""
+    return int(at["last"]) if isinstance(at, dict) and "last" in at else None
+
+
+def budget_of(at: At) -> Budget | None:
+    """Return the column of a cost and its limit; None for another form."""
+    for name, limit in at.items() if isinstance(at, dict) else ():
+        column = "round" if name == "rounds" else name
+        if units.is_cost(column):
+            return column, limit
+    return None
+
+
+def target_of(at: At) -> dict[str, float] | None:
+    """Return the metric to reach with its value; None for another form."""
+    return at if isinstance(at, dict) and "last" not in at and budget_of(at) is None else None
+
+
+def picks_round(at: At) -> bool:
+    """Return whether the value is that of one round, which may be any."""
+    return at == "best" or budget_of(at) is not None
+
+
+def with_rounding(cost: str, limit: float) -> float:
+    """Return the largest total that is within a budget: simulated seconds are a sum of rounded numbers."""
+    return limit * (1 + 1e-8) if cost == "sim_seconds" else limit
+
+
+# ---- rows ----------------------------------------------------------------------------------------------------------
+
+
+def rows_of(table: DataFrame, columns: Iterable[str] | None = None) -> list[dict[str, Any]]:
+    """Return a table as plain rows without missing values; the loss stays even if it is not finite.
+
+    Args:
+        table: metrics of a run.
+        columns: those to take besides the round and the loss, as far as it has them; None for all.
+    """
+    wanted = table.columns if columns is None else dict.fromkeys(("round", "loss", *columns))
+    names = [str(name) for name in wanted if name in table]
+    is_kept = lambda name, value: name == "loss" or not (isinstance(value, float) and math.isnan(value))
+    if columns is None:  # pandas is slow to hand out single columns
+        rows = table.to_numpy(dtype=object).tolist()
+    else:
+        rows = zip(*(table[name].tolist() for name in names), strict=True)
+    return [{name: v for name, v in zip(names, row, strict=True) if is_kept(name, v)} for row in rows]
+
+
+def number(row: Row, column: str) -> float:
+    """Return a column of a row; NaN if the row lacks it."""
+    value = row.get(column)
+    return math.nan if value is None else float(value)
+
+
+def is_of_clients(column: str) -> bool:
+    """Return whether a column is measured on each client, which ``evaluation.every`` makes rarer."""
+    return _OF_CLIENTS.match(column) is not None and known_column(column) is None
+
+
+def evaluations(rows: Sequence[Row], metric: str) -> list[Row]:
+    """Return the rows after the initial model's in which a metric was due, whether or not it has a value."""
+    trained = [row for row in rows if row["round"] > 0]
+    if not is_of_clients(metric):
+        return trained
+    return [row for row in trained if any(is_of_clients(c) and row[c] is not None for c in row)]
+
+
+# ---- how a run went ------------------------------------------------------------------------------------------------
+
+
+def has_diverged(rows: Sequence[Row], at: At = "last", mode: units.Mode | None = None) -> bool:
+    """Return whether a run's last loss is not finite. What happens beyond a budget or a target does not count.
+
+    Args:
+        rows: metrics of the run.
+        at: see ``At``.
+        mode: the direction of the target's metric; None for its own.
+    """
+    if not rows or "loss" not in rows[-1] or math.isfinite(number(rows[-1], "loss")):
+        return False
+    if budget := budget_of(at):
+        return not number(rows[-1], budget[0]) > with_rounding(*budget)
+    target = target_of(at)
+    return target is None or _first_at_target(rows[:-1], target, mode) is None
+
+
+def is_stuck(rows: Sequence[Row], metric: str) -> bool:
+    """Return whether a run has learnt next to nothing, by the loss of the models and examples of a metric."""
+    prefix = re.match(r"train_|(val_)?(client_(?!updates))?", metric)
+    assert prefix is not None
+    losses = [loss for row in rows if math.isfinite(loss := number(row, f"{prefix[0]}loss"))]
+    return len(losses) > 1 and losses[-1] > LEARNT * losses[0] > 0
+
+
+def has_exploded(rows: Sequence[Row], deciding: Sequence[Row], metric: str) -> bool:
+    """Return whether a metric is a loss, which in the deciding rows is far above that of the initial model."""
+    is_known = metric.endswith("loss") and bool(rows) and rows[0]["round"] == 0
+    return is_known and mean_of(deciding, metric) > EXPLODED * number(rows[0], metric) > 0
+
+
+def share_of_way(rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None = None) -> float:
+    """Return how far a run came from its first value to a target, from 0 to 1; a loss counts by factors."""
+    if _first_at_target(rows, target, mode) is not None:
+        return 1.0
+    [(metric, goal)] = target.items()
+    values = [value for row in rows if math.isfinite(value := number(row, metric))]
+    if not values:
+        return 0.0
+    first, nearest = values[0], min(values, key=lambda value: abs(value - goal))
+    if 0 < goal < nearest:
+        first, nearest, goal = math.log(first), math.log(nearest), math.log(goal)
+    return min((first - nearest) / (first - goal), 1 - 1e-9)
+
+
+def leaves_unspent(rows: Sequence[Row], budget: Budget, rounds: int | None = None) -> bool:
+    """Return whether a run used up its rounds, although another round of the mean cost was within its budget.
+
+    Args:
+        rows: metrics of the run.
+        budget: the budget.
+        rounds: the limit that the user wrote; None if it is not known.
+    """
+    cost, limit = budget
+    done = rows[-1]["round"]
+    if has_diverged(rows) or done < (rounds or 1):  # a stop rule has ended it
+        return False
+    spent = number(rows[-1], cost)
+    return spent + spent / done <= with_rounding(cost, limit)
+
+
+def edge_of(
+    best: Collection[Any], tried: Collection[Any], ends_at_zero: bool
+) -> Literal["low", "high"] | None:
+    """Return the side on which a better value of a field may lie, since no value beyond the best was tried.
+
+    Null stands for no limit, as with full batches or all clients, so it lies beyond the largest number.
+
+    Args:
+        best: the field's values in the configurations that share the first place.
+        tried: its values in all configurations.
+        ends_at_zero: whether the search knows that there is nothing below 0.
+    """
+    numbers = {value for value in tried if isinstance(value, (int, float)) and not isinstance(value, bool)}
+    if len(numbers) < 2 or (ends_at_zero and set(best) == {0}):
+        return None
+    if set(best) == {min(numbers)}:
+        return "low"
+    return "high" if set(best) == {max(numbers)} and None not in tried else None
+
+
+# ---- values --------------------------------------------------------------------------------------------------------
+
+
+def value_of_run(rows: Sequence[Row], metric: str, mode: str, at: At) -> float:
+    """Return the value of a run with these rows; NaN if it is missing or not finite. See ``deciding_rows``."""
+    return mean_of(deciding_rows(rows, metric, mode, at), metric)
+
+
+def deciding_rows(rows: Sequence[Row], metric: str, mode: str, at: At) -> list[Row]:
+    """Return the rows whose mean is a run's value; none if the run has no such rows, or diverged before them.
+
+    Args:
+        rows: metrics of the run, one mapping for each evaluated round.
+        metric: the column to rank by.
+        mode: "min" or "max".
+        at: see ``At``.
+    """
+    if not rows or has_diverged(rows, at):
+        return []
+    if budget := budget_of(at):
+        within = [
+            row for row in evaluations(rows, metric) if number(row, budget[0]) <= with_rounding(*budget)
+        ]
+        return within[-1:]
+    if target := target_of(at):
+        first = _first_at_target(rows, target, None)
+        return [] if first is None else [rows[first]]
+    if metric.endswith("epsilon") and math.isnan(number(rows[-1], metric)):
+        return []  # the guarantee was withdrawn, and earlier values are not the final model's
+    if at == "best":
+        return best_rows(rows, metric, mode)
+    window = evaluations(rows, metric)[-(window_of(at) or 1) :]
+    return window if window and window[-1] is rows[-1] else [rows[-1]]
+
+
+def best_rows(rows: Sequence[Row], metric: str, mode: str) -> list[Row]:
+    """Return the first row with a metric's best value; none if it has no finite value."""
+    measured = [row for row in rows if math.isfinite(number(row, metric))]
+    best = min if mode == "min" else max
+    return measured and [best(measured, key=lambda row: row[metric])]
+
+
+def mean_of(rows: Sequence[Row], column: str) -> float:
+    """Return the mean of a column; NaN unless there are rows, and all have a finite value."""
+    values = [number(row, column) for row in rows]
+    return math.fsum(values) / len(values) if values and all(map(math.isfinite, values)) else math.nan
+
+
+def cost_to_target(
+    rows: Sequence[Row],
+    target: Mapping[str, float],
+    cost: str,
+    mode: units.Mode | None = None,
+    interpolate: bool = False,
+) -> float:
+    """Return what a run had spent when it first reached a target; NaN if it never did.
+
+    Args:
+        rows: metrics of the run.
+        target: one metric with its value.
+        cost: the cost's column.
+        mode: the metric's direction; None for its own.
+        interpolate: place the target between the last two evaluations, for laws that need smooth costs. Metrics that
+            fall to a positive target, such as losses, fall by factors and are interpolated in logarithms.
+    """
+    first = _first_at_target(rows, target, mode)
+    if first is None:
+        return math.nan
+    spent = number(rows[first], cost)
+    [(metric, goal)] = target.items()
+    before, after = number(rows[first - 1], metric), number(rows[first], metric)
+    if not (interpolate and first and math.isfinite(before)):
+        return spent
+    if 0 < after <= goal < before:
+        before, after, goal = math.log(before), math.log(after), math.log(goal)
+    earlier = number(rows[first - 1], cost)
+    return earlier + (spent - earlier) * (before - goal) / (before - after)
+
+
+def cost_unseen(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
+    """Return by how much ``cost_to_target`` may be too high, since the rounds before it were not evaluated."""
+    rounds = cost_of_last_step(rows, target, "round")
+    return rounds and cost_of_last_step(rows, target, cost) * (rounds - 1) / rounds
+
+
+def cost_of_last_step(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
+    """Return what a run spent between the evaluation that first reached a target and the one before; 0 if none."""
+    measured = [row for row in rows if not math.isnan(number(row, next(iter(target))))]
+    first = _first_at_target(measured, target, None)
+    return number(measured[first], cost) - number(measured[first - 1], cost) if first else 0.0
+
+
+def _first_at_target(rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None) -> int | None:
+    [(metric, value)] = target.items()
+    return first_reached([number(row, metric) for row in rows], value, units.better(metric, mode, HOW))

@@ -1,0 +1,283 @@
+"""How fast raysim is on a GPU: ``python -m raysim.bench.gpu`` prints its tables within eight minutes.
+
+Seven workloads train with raysim, in a plain PyTorch loop, and in one stacked by hand with ``torch.func``. Every part
+runs in a process of its own with a time limit, so a part that fails or hangs takes one line of the table. Without a GPU
+all parts run on the CPU, with small sizes, to show that they work.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import statistics
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch.profiler import ProfilerActivity, profile
+
+from raysim._actors.cluster import placement_groups
+from raysim._clients.hardware.hardware_fingerprint import kernels
+from raysim._coordinator.listeners.events import EventLog
+from raysim._coordinator.run_driver import conduct
+from raysim._core.gpu_arithmetic import Arithmetic, gpu_arithmetic
+from raysim._core.machine.cores import cores
+from raysim._core.placement import Placement
+from raysim._report.events import STOP, Event, RoundDone
+from raysim._tools.bench.measuring import Row, Stopwatch, run_python
+from raysim._tools.bench.networks import NETWORKS
+from raysim._tools.bench.pytorch_baseline import ReferenceLoop, ReferenceStack
+from raysim._tools.bench.workloads import WORKLOADS, Workload, simulation
+
+PARTS = {
+    "tests": 60, "mlp": 45, "many": 45, "full": 45, "cnn": 45, "resnet18-group": 60, "lstm": 60, "gpt-lora": 60,
+    "actors": 60, "compiled": 90,
+}  # fmt: skip
+"""Each part's time limit in seconds."""
+TOTAL = 460
+"""Seconds for all parts; those that come later have no more than what is left."""
+SIZES = {"resnet18-group": (32, 40, 20), "lstm": (100, 20, 10), "gpt-lora": (64, 16, 8)}
+"""Clients, examples of each and batch on a GPU, for networks that are smaller on CPUs."""
+WARM, PROFILED = 2, 3
+"""Rounds before the measurement, and rounds in a profile."""
+CUDA = torch.cuda.is_available()
+DEVICE, SECONDS = ("cuda", 4.0) if CUDA else ("cpu", 0.2)
+"""Where to measure, and how long each time."""
+
+
+def workload(name: str) -> Workload:
+    """Return a workload with sizes for this device."""
+    w = {**WORKLOADS, **NETWORKS}[name]
+    if not CUDA:
+        batch = min(w.batch, 2)
+        return replace(w, clients=4, cohort=4, per_client=2 * batch, batch=batch)
+    clients, per_client, batch = SIZES.get(name, (w.clients, w.per_client, w.batch))
+    return replace(w, clients=clients, per_client=per_client, batch=batch, cohort=min(clients, w.cohort))
+
+
+# ---- measurements, in the process of a part ------------------------------------------------------------------
+
+
+def rate_by_hand(kind: type[ReferenceLoop], w: Workload) -> Row:
+    """Measure a loop by hand, in float32 as raysim."""
+    with gpu_arithmetic(torch.device(DEVICE), Arithmetic(deterministic=False)):
+        loop = kind(w, DEVICE)
+        cohort = list(range(w.cohort))
+        seconds = []
+        while len(seconds) <= WARM or sum(seconds[WARM:]) < SECONDS:
+            stopwatch = Stopwatch()
+            loop.round(cohort)
+            wait()
+            seconds.append(stopwatch.seconds())
+    return {"updates_per_s": w.cohort / statistics.median(seconds[WARM:])}
+
+
+def rate(w: Workload, form: str = "auto", actors: int = 0) -> Row:
+    """Measure raysim, in this process or with actors that share the GPU."""
+    marks: list[float] = []
+    stopwatch = Stopwatch()
+
+    def watch(event: Event) -> object:
+        if isinstance(event, RoundDone):
+            wait()
+            marks.append(stopwatch.seconds())
+            return STOP if len(marks) > WARM + 1 and marks[-1] - marks[WARM] > SECONDS else None
+        return None
+
+    outcome = run(w, watch, form, actors)
+    rounds = [b - a for a, b in zip(marks[WARM:-1], marks[WARM + 1 :], strict=True)]
+    return {
+        "updates_per_s": w.cohort / statistics.median(rounds),
+        "form": outcome.form,
+        "block": outcome.block,
+    }
+
+
+def run(w: Workload, watch: Callable[[Event], object], form: str = "auto", actors: int = 0) -> Any:
+    """Run a workload until ``watch`` stops it."""
+    if actors:
+        cpus = min(1.0, cores() / (actors + 1))
+        place = Placement(actors, cpus, gpus_per_actor=1 / actors if CUDA else 0, threads=1)
+    else:
+        place = Placement(device=DEVICE, threads=1)
+    sim = simulation(replace(w, rounds=100_000), actors, form, None, 0).replaced(placement=place)
+    if actors:
+        placement_groups.connect(place)
+    return conduct(sim, log=EventLog(watch))
+
+
+def wait() -> None:
+    """Wait until the GPU has computed everything."""
+    if CUDA:
+        torch.cuda.synchronize()
+
+
+def profile_rounds(w: Workload) -> Row:
+    """Return where a round's time goes: launches, waits and copies, and the operations that take longest."""
+    activities = [ProfilerActivity.CPU, *([ProfilerActivity.CUDA] if CUDA else [])]
+    profiler = profile(activities=activities)
+    marks = []
+    stopwatch = Stopwatch()
+
+    def watch(event: Event) -> object:
+        if isinstance(event, RoundDone):
+            wait()
+            marks.append(stopwatch.seconds())
+            if len(marks) == WARM:
+                profiler.start()
+                marks[-1] = stopwatch.seconds()
+            elif len(marks) == WARM + PROFILED:
+                profiler.stop()
+                return STOP
+        return None
+
+    run(w, watch)
+    return shares(profiler.key_averages(), marks[-1] - marks[WARM - 1])
+
+
+def shares(events: Iterable[Any], seconds: float) -> Row:
+    """Sum up a profile of ``PROFILED`` rounds; numbers and milliseconds are those of one round."""
+    events = list(events)
+    on_gpu = [e for e in events if e.device_type == torch.autograd.DeviceType.CUDA]
+    named = lambda *parts: [e for e in events if any(part in e.key for part in parts)]
+    number = lambda chosen: round(sum(e.count for e in chosen) / PROFILED)
+    ms = lambda chosen, of: sum(getattr(e, of) for e in chosen) / PROFILED / 1000
+    copies = [e for e in on_gpu if e.key.startswith("Memcpy")]
+    waits = named("Synchronize")
+    of = "self_device_time_total" if on_gpu else "self_cpu_time_total"
+    longest = sorted(on_gpu or events, key=lambda e: -getattr(e, of))[:3]
+    return {
+        "round_ms": 1000 * seconds / PROFILED,
+        "launches": number(named("LaunchKernel", "GraphLaunch")), "busy_ms": ms(on_gpu, "self_device_time_total"),
+        "waits": number(waits), "waits_ms": ms(waits, "self_cpu_time_total"),
+        "copies": number(copies), "copies_ms": ms(copies, "self_device_time_total"),
+        "longest": {e.key[:60]: ms([e], of) for e in longest},
+    }  # fmt: skip
+
+
+def measurements(part: str) -> dict[str, Callable[[], Row]]:
+    """Return the measurements of a part by name."""
+    if part == "tests":
+        return {"marked gpu": gpu_tests}
+    if part == "actors":
+        return {
+            f"{name}, 4 actors": lambda name=name: rate(workload(name), actors=4) for name in ("mlp", "full")
+        }
+    if part == "compiled":
+        return {
+            f"{name}, compiled": lambda name=name: rate(workload(name), "compiled") for name in ("mlp", "cnn")
+        }
+    w = workload(part)
+    return {
+        "raysim": lambda: rate(w),
+        "loop by hand": lambda: rate_by_hand(ReferenceLoop, w),
+        "stacked by hand": lambda: rate_by_hand(ReferenceStack, w),
+        "a round of raysim": lambda: profile_rounds(w),
+    }
+
+
+def gpu_tests() -> Row:
+    """Run the tests that need a GPU, where the source is at hand."""
+    folder = Path(__file__).parents[3] / "tests"
+    files = [str(p) for p in sorted(folder.rglob("test_*.py")) if "mark.gpu" in p.read_text()]
+    if not files:
+        return {"result": "no tests here"}
+    command = ["-m", "pytest", "-q", "-m", "gpu", "-p", "no:cacheprovider", *files]
+    done = run_python(command, folder=folder.parent)
+    lines = [line for line in done.lines if line]
+    failed = [line for line in lines if line.startswith(("FAILED", "ERROR"))]
+    return {"result": " ".join([lines[-1] if lines else done.errors.strip()[-200:], *failed])}
+
+
+def measure(part: str) -> None:
+    """Print a JSON line for every measurement of a part."""
+    torch.set_num_threads(1)
+    for system, measurement in measurements(part).items():
+        try:
+            found = measurement()
+        except Exception as error:  # the others go on
+            found = {"failed": f"{type(error).__name__}: {str(error).strip().splitlines()[0][:200]}"}
+        print(json.dumps({"part": part, "system": system, **found}), flush=True)  # noqa: T201
+
+
+# ---- all parts -----------------------------------------------------------------------------------------------
+
+
+def in_process(part: str, limit: float) -> list[Row]:
+    """Measure a part in a process of its own, and return the rows that it finished in time."""
+    stopwatch = Stopwatch()
+    measured = run_python(["-W", "ignore", "-m", "raysim._tools.bench.gpu", "--alone", part], limit=limit)
+    rows = measured.rows()
+    if measured.exit_code is None:
+        rows.append({"part": part, "system": "", "failed": f"not finished after {limit:.0f} seconds"})
+    elif measured.exit_code:
+        errors = measured.errors.strip().splitlines() or ["no message"]
+        rows.append({"part": part, "system": "", "failed": errors[-1][:200]})
+    return [{**row, "part_s": stopwatch.seconds()} for row in rows]
+
+
+def markdown(rows: list[Row]) -> str:
+    """Return the measurements as Markdown tables: rates, and where a round's time goes."""
+    hand = {row["part"]: row["updates_per_s"] for row in rows if row["system"] == "loop by hand" and "form" not in row
+            and "updates_per_s" in row}  # fmt: skip
+    rates = [
+        "| part | system | client updates/s | loops by hand | backend, block |",
+        "| --- | --- | ---: | ---: | --- |",
+    ]
+    rounds = ["| a round of | ms | GPU busy, ms | launches | waits, ms | copies, ms | longest, ms |"]
+    rounds += ["| --- | ---: | ---: | ---: | ---: | ---: | --- |"]
+    for row in rows:
+        if "round_ms" in row:
+            longest = ", ".join(f"`{name}` {ms:.1f}" for name, ms in row["longest"].items())
+            rounds.append(
+                f"| {row['part']} | {row['round_ms']:.1f} | {row['busy_ms']:.1f} | {row['launches']} | "
+                f"{row['waits']}, {row['waits_ms']:.1f} | {row['copies']}, {row['copies_ms']:.1f} | {longest} |"
+            )
+        elif "updates_per_s" in row:
+            share = f"{row['updates_per_s'] / hand[row['part']]:.2f}" if row["part"] in hand else ""
+            form = f"{row['form']}, {row['block']}" if "form" in row else ""
+            rates.append(
+                f"| {row['part']} | {row['system']} | {row['updates_per_s']:,.0f} | {share} | {form} |"
+            )
+        else:
+            rates.append(f"| {row['part']} | {row['system']} | {row.get('failed', row.get('result'))} | | |")
+    return "\n".join([*rates, "", *rounds])
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    """Measure all parts, or those that are named."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("parts", nargs="*", help=f"of {', '.join(PARTS)}; default: all")
+    parser.add_argument("--json", type=Path, help="file for the measurements")
+    parser.add_argument("--alone", help=argparse.SUPPRESS)
+    args = parser.parse_args(arguments)
+    if args.alone:
+        measure(args.alone)
+        return
+    if unknown := [part for part in args.parts if part not in PARTS]:
+        parser.error(f"there is no part {unknown[0]!r}: choose from {', '.join(PARTS)}")
+    rows: list[Row] = []
+    stopwatch = Stopwatch()
+    machine = kernels(DEVICE)
+    for part in args.parts or PARTS:
+        left = TOTAL - stopwatch.seconds()
+        more = (
+            in_process(part, min(PARTS[part], left))
+            if left > 1
+            else [{"part": part, "system": "", "failed": "no time left"}]
+        )
+        rows += more
+        for row in more:
+            print(json.dumps(row), file=sys.stderr, flush=True)  # noqa: T201
+        if args.json:  # after each part, so that nothing is lost
+            args.json.write_text(json.dumps({"machine": machine, "rows": rows}, indent=1))
+    print(", ".join(f"{name} {value}" for name, value in machine.items()) + "\n\n" + markdown(rows))  # noqa: T201
+
+
+if __name__ == "__main__":
+    main()

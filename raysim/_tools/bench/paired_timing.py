@@ -1,0 +1,123 @@
+"""Two timings in turn, so that both meet the same machine: raysim and the hand-written loop, or two workloads.
+
+The loop has a process of its own, since raysim changes how its process allocates memory.
+"""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Executor
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+import torch
+
+from raysim._clients.hardware.allocator import reusing_memory
+from raysim._clients.hardware.threads import threads
+from raysim._coordinator.coordinator import Coordinator
+from raysim._coordinator.listeners.events import EventLog
+from raysim._coordinator.run_driver import conduct, coordinator_of
+from raysim._tools.bench.measuring import RoundTimer, reference_process, seconds_of
+from raysim._tools.bench.networks import NETWORKS
+from raysim._tools.bench.pytorch_baseline import ReferenceLoop
+from raysim._tools.bench.workloads import WORKLOADS, Workload, simulation
+
+WARM = 2
+TURN = 1_000
+"""Client updates that a workload makes at least before the other has its turn."""
+
+_loop: ReferenceLoop
+"""The loop by hand, in its process."""
+
+
+def pair(name: str, form: str = "auto", **changes: Any) -> dict[str, Any]:
+    """Train all clients in every round, with raysim and with the loop, on one thread each.
+
+    Args:
+        name: of a network or a workload.
+        form: raysim's execution form.
+        changes: of the workload's fields.
+
+    Returns:
+        The medians of client updates per second, the median of their ratios round by round, and the distance between
+        the two final models relative to the distance that training moved them. With dropout, the masks differ.
+    """
+    (found,) = pairs([partial(_workload, name, changes)], form)
+    return found
+
+
+def pairs(workloads: Iterable[Callable[[], Workload]], form: str = "auto") -> Iterator[dict[str, Any]]:
+    """Measure several workloads as ``pair`` does, with one process for all loops.
+
+    Args:
+        workloads: each creates a workload, and can be pickled.
+        form: raysim's execution form.
+    """
+    with reference_process() as process:
+        for workload in workloads:
+            yield _in_turn(workload, form, process)
+
+
+def _in_turn(workload: Callable[[], Workload], form: str, process: Executor) -> dict[str, Any]:
+    w = workload()
+    begin_P = process.submit(_start, workload).result()
+    timer = RoundTimer(lambda: process.submit(_round).result(), warm=WARM)
+    sim = simulation(w, 0, form, None, WARM)
+    outcome = conduct(sim.replaced(placement=replace(sim.placement, threads=1)), log=EventLog(timer))
+    end_P = process.submit(_parameters).result()
+    return {
+        "by_hand_per_s": w.cohort / timer.reference_median(), "updates_per_s": w.cohort / timer.median(),
+        "ratio": timer.speedup(), "form": outcome.form, "block": outcome.block,
+        "by_hand_s": timer.reference_seconds[0], "raysim_s": timer.seconds,
+        "difference": float(np.linalg.norm(outcome.server.x_P.numpy() - end_P) / np.linalg.norm(end_P - begin_P)),
+    }  # fmt: skip
+
+
+def beside(name: str, other: str, turns: int = 300) -> dict[str, Any]:
+    """Run two workloads in turn, in this process and on one thread.
+
+    Returns:
+        The medians of their client updates per second, and the median of the ratios of these, turn by turn.
+    """
+    sims = [simulation(WORKLOADS[each], 0, "auto", None, (WARM + turns) * TURN) for each in (name, other)]
+    with threads(1), reusing_memory():
+        runs = [coordinator_of(sim) for sim in sims]
+        for run in runs:
+            run.begin()
+        both = [[_rate_of_turn(run) for run in runs] for _ in range(WARM + turns)][WARM:]
+    own, others = (statistics.median(rates) for rates in zip(*both, strict=True))
+    return {"updates_per_s": own, "other_per_s": others, "ratio": statistics.median(a / b for a, b in both)}
+
+
+def _rate_of_turn(run: Coordinator) -> float:
+    updates = run.tally.client_updates
+    seconds = run.tally.seconds
+    while run.tally.client_updates < updates + TURN:
+        if (status := run.run(1).status) != "stopped":
+            raise RuntimeError(f"The workload has {status} in round {run.server.round}. Use fewer rounds.")
+    return (run.tally.client_updates - updates) / (run.tally.seconds - seconds)
+
+
+def _workload(name: str, changes: dict[str, Any]) -> Workload:
+    w = replace({**WORKLOADS, **NETWORKS}[name], **changes)
+    return replace(w, clients=w.cohort)
+
+
+def _start(workload: Callable[[], Workload]) -> np.ndarray:
+    """Set up the loop, and return its initial parameters."""
+    global _loop
+    torch.set_num_threads(1)
+    _loop = ReferenceLoop(workload())
+    return _parameters()
+
+
+def _round() -> float:
+    """Run a round of the loop, and return its seconds."""
+    return seconds_of(_loop.round, list(range(_loop.w.cohort)))
+
+
+def _parameters() -> np.ndarray:
+    return torch.cat([t.detach().reshape(-1) for t in _loop.state]).numpy()

@@ -1,0 +1,5 @@
+"""``python -m raysim.cli``."""
+
+from raysim._tools.cli import main
+
+main()

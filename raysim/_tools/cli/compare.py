@@ -1,0 +1,282 @@
+"""Commands for studies: ``compare``, ``verify``."""
+
+from __future__ import annotations
+
+import warnings
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from raysim._core.machine.fast_imports import preload
+from raysim._core.warning_categories import UnusedFieldWarning
+from raysim._report.broken_pipe import tolerate_closing
+from raysim._tools.cli.common import FAILED, STOPPED, config_error, expand_home, read_study
+from raysim._tools.cli.job_output import Details, list_files
+from raysim._tools.cli.output_files import figure_file, save, write_figure
+from raysim._tools.cli.plot import (
+    HEADLINE,
+    AxisLabel,
+    Labels,
+    Limits,
+    Scale,
+    Title,
+    Width,
+    draw_runs,
+    fitting_width,
+    inches_of,
+    view_options,
+)
+from raysim._tools.cli.read_runs import tables
+
+if TYPE_CHECKING:
+    from raysim._jobs.study.study import Study
+    from raysim._jobs.study.variants import Panel
+    from raysim._report.job_report import JobReport
+    from raysim._report.plot_options import Options
+    from raysim._report.units import Mode
+
+
+@tolerate_closing()
+def compare(
+    runs: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[RUN]... | STUDY.yaml [PATH=VALUE]... | FOLDER",
+            help="Run folders, a study (YAML), or the folder of a study, a sweep or a search of regimes.",
+        ),
+    ] = None,
+    metric: Annotated[str | None, typer.Option(help=f"Metric to compare; {HEADLINE}.")] = None,
+    against: Annotated[
+        str,
+        typer.Option(help="Columns for the horizontal axis, one panel each; for a study by default its own."),
+    ] = "round,bits_up",
+    mode: Annotated[
+        str | None,
+        typer.Option(help="For metrics of your own: max if larger values are better, min if smaller ones."),
+    ] = None,
+    out: Annotated[
+        str | None,
+        typer.Option(
+            metavar="PATH",
+            help="Output file for the figure (.png, .pdf, .svg). For a study also a folder with a slash at its end, "
+            "such as paper/, for all tables and figures.",
+        ),
+    ] = None,
+    rules: Annotated[
+        bool, typer.Option("--rules", help="Run the built-in study that compares all rules.")
+    ] = False,
+    attacks: Annotated[
+        bool, typer.Option("--attacks", help="Run the built-in study of robust rules under attack.")
+    ] = False,
+    seeds: Annotated[int | None, typer.Option(min=1, help="For a study: number of runs per variant.")] = None,
+    folder: Annotated[
+        str | None,
+        typer.Option(help="For a study: folder of its runs, a path or a URL; default: runs/NAME."),
+    ] = None,
+    fresh: Annotated[
+        bool, typer.Option("--fresh", help="For a study: repeat runs that have finished.")
+    ] = False,
+    ended: Annotated[
+        bool, typer.Option("--ended", help="For a study: compare the finished runs without starting any.")
+    ] = False,
+    width: Width = None,
+    xscale: Scale = None,
+    yscale: Scale = None,
+    xlim: Limits = None,
+    ylim: Limits = None,
+    xlabel: AxisLabel = None,
+    ylabel: AxisLabel = None,
+    title: Title = None,
+    labels: Labels = None,
+    redo: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="LABEL", help="For a study: repeat this variant alone, and set its old results aside."
+        ),
+    ] = None,
+    context: typer.Context = None,  # pyright: ignore[reportArgumentType]
+    details: Details = False,
+) -> None:
+    """Compare runs, or run and compare a study.
+
+    Prints a table and draws a figure. In a study, a line is the mean over seeds, in a band from minimum to maximum.
+    With `tune`, every variant is tuned first, and a second figure shows its result against the number of trials.
+    Given the folder of a study, it prints the stored answer, and runs nothing.
+    """
+    preload("raysim._jobs.study.study")
+    from raysim._jobs.study.run_folders import study_root
+    from raysim._jobs.study.study import Study
+    from raysim._report.job_summary import print_answer
+    from raysim._tools.job_folder import find_report
+
+    given, options = list(runs or []), view_options(xscale, yscale, xlim, ylim, xlabel, ylabel, title, labels)
+    study = Study.of_rules(given, seeds) if rules else Study.of_attacks(given, seeds) if attacks else None
+    study = study or _study(given, seeds)
+    if redo and (study is None or ended or fresh):
+        raise config_error(
+            "--redo repeats one variant of a study (YAML). Use it without --ended and --fresh."
+        )
+    path = Path(out) if out else None
+    is_paper = str(out).endswith("/")
+    source = context and context.get_parameter_source("against")
+    has_against = bool(source and source.name != "DEFAULT")
+    if study is None and len(given) == 1 and (report := find_report(given[0])):
+        unusable = {"metric": metric, "against": has_against, "mode": mode, "seeds": seeds, "folder": folder}
+        unusable |= {"fresh": fresh, f"out {out}": is_paper, **options}
+        _show_stored(report, [name for name, value in unusable.items() if value], path, width, details)
+        return
+    if study is None:
+        compare_runs(given, metric, _mode(mode), against, path, width, options)
+        return
+    if mode:
+        warnings.warn(
+            "--mode has no effect on a study. Give the direction in evaluation.better.",
+            UnusedFieldWarning,
+            stacklevel=1,
+        )
+    file = path if path and is_paper else figure_file(path, study.name)
+    inches = inches_of(width) if width else None
+    panels = _panels(study, metric, tuple(against.split(",")), has_against)
+    if ended:
+        study.read(folder or "auto", tell=typer.echo)
+    else:
+        _require_columns(study, panels or ())
+        _run(study, folder or "auto", fresh, redo or [])
+    report = study.report(panels)
+    files = []
+    try:
+        if is_paper:
+            files = [f"{out} ({len(study.write(file, panels, inches, **options))} files)"]
+        else:
+            files = _write_figures(study, panels, file, width, options)
+    finally:  # a figure that cannot be drawn must not cost the answer
+        heading = list_files(files, study_root(folder or "auto", study.name))
+        if path and not (is_paper or path.suffix):
+            heading.append(f"For a folder with all tables and figures, add a slash: --out {out}/")
+        print_answer(report, heading, details)
+    if study.tuning is not None and study.tuning.failed and not ended:
+        raise typer.Exit(FAILED)
+
+
+def verify(
+    folder: Annotated[Path, typer.Argument(help="Folder of a finished study.")],
+    label: Annotated[str, typer.Argument(help='The cell: a variant, or "VARIANT, CONDITION".')],
+    overrides: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[PATH=VALUE]...", help="Changes for this machine, such as data.root=data."),
+    ] = None,
+) -> None:
+    """Repeat a cell of a study, and compare the numbers.
+
+    This runs the copy of the code in the study's folder. The exit code is 1 if the numbers differ.
+    """
+    preload("raysim._jobs.study.verify_cell")
+    from raysim._jobs.study.verify_cell import verify_cell
+
+    if not verify_cell(expand_home(folder), label, overrides or [], typer.echo):
+        raise typer.Exit(FAILED)
+
+
+def _show_stored(
+    report: JobReport, unusable: list[str], out: Path | None, width: str | None, details: bool
+) -> None:
+    """Print the report of a folder. Its figure is written only on request, since the folder may be read-only."""
+    from raysim._report.job_summary import print_answer
+
+    if unusable:
+        cure = " Give the study's YAML file instead, and its folder with --folder." * (report.kind == "study")
+        raise config_error(
+            f"A folder's report is shown as it was stored, so --{unusable[0]} does not apply.{cure}"
+        )
+    files = []
+    if out:
+        with fitting_width(width) as fit:
+            files.append(write_figure(fit(report.figure()), figure_file(out, report.name)))
+    print_answer(report, list_files(files), details)
+
+
+def _write_figures(
+    study: Study, panels: tuple[Panel, ...] | None, file: Path, width: str | None, options: Options
+) -> list[Path]:
+    with fitting_width(width) as fit:
+        files = [write_figure(fit(study.figure(panels, **options)), file)]
+        for name, figure in study.further_figures(panels).items():
+            further = figure_file(file.with_stem(f"{file.stem}-{name}"), study.name)
+            files.append(write_figure(fit(figure), further))
+    return files
+
+
+def _require_columns(study: Study, panels: tuple[Panel, ...]) -> None:
+    """Refuse a column of --metric or --against that no run would have, before the runs."""
+    from raysim._jobs.study.curves_and_heat_maps import drawn_columns
+    from raysim._jobs.study.measured_columns import require_measured, runs_locally
+
+    experiments = list(study.variants.values())
+    if panels and study.tuning is not None:
+        from raysim.tuning import for_study
+
+        experiments += for_study.list_alternatives(study.tuning)
+    may_run = all(map(runs_locally, experiments))  # a study that has ended must need no cluster
+    require_measured({"--metric or --against": drawn_columns(panels, study.target)}, experiments, may_run)
+
+
+def _panels(
+    study: Study, metric: str | None, against: tuple[str, ...], is_given: bool
+) -> tuple[Panel, ...] | None:
+    """Return the panels that the options ask for, or None for the study's; ``is_given`` if ``--against`` is."""
+    from raysim._jobs.study.variants import Panel
+
+    if metric:
+        return (Panel(metric, study.panels[0].against if study.grid and not is_given else against),)
+    return tuple(dict.fromkeys(Panel(panel.metric, against) for panel in study.panels)) if is_given else None
+
+
+def _mode(mode: str | None) -> Mode | None:
+    if mode not in (None, "max", "min"):
+        raise config_error(f"--mode must be max or min, got {mode!r}.")
+    return mode  # type: ignore[return-value]
+
+
+def _study(given: list[str], seeds: int | None) -> Study | None:
+    """The given study, or None if run folders are given."""
+    if not given:
+        raise config_error("Nothing to compare. Give run folders, a study (YAML), --rules or --attacks.")
+    path = Path(given[0])
+    if path.suffix.lower() not in (".yaml", ".yml"):
+        return None
+    return read_study(path, given[1:], seeds).anchored(expand_home(path).parent)
+
+
+def compare_runs(
+    folders: list[str],
+    metric: str | None,
+    mode: Mode | None,
+    against: str,
+    out: Path | None,
+    width: str | None = None,
+    options: Options | None = None,
+) -> None:
+    """Print a table of runs and draw their curves."""
+    from rich.console import Console
+
+    from raysim._report.headline_metric import headline, notes
+    from raysim._report.tables import comparison, comparison_table
+
+    metrics = tables(folders)
+    said = () if metric else notes(metrics.values())
+    metric = metric or headline(metrics.values())
+    table = comparison(metrics, metric, mode)
+    with fitting_width(width) as fit:
+        figure = fit(draw_runs(metrics, metric, against.split(","), options or {}))
+        Console(highlight=False).print(replace(comparison_table(table, metric, mode), notes=said))
+        save(figure, figure_file(out, f"compare-{metric}"))
+
+
+def _run(study: Study, folder: str, fresh: bool, redo: list[str]) -> None:
+    try:
+        study.run(folder, fresh=fresh, redo=redo, progress=True)
+    except KeyboardInterrupt as stop:
+        typer.echo(stop)
+        raise typer.Exit(STOPPED) from None

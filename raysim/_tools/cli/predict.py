@@ -1,0 +1,45 @@
+"""The ``predict`` command, which applies a trained model to new rows."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from raysim._core.files.tables.extensions import EXCEL, JSON_LINES, PARQUET
+from raysim._tools.cli.common import config_error, expand_home
+
+
+def predict(
+    folder: Annotated[str, typer.Argument(help="Folder of the run, a path or a URL (s3://...).")],
+    rows: Annotated[
+        str,
+        typer.Argument(help="Rows in any format that Table reads, with the columns that the run used."),
+    ],
+    out: Annotated[
+        Path | None, typer.Option(help="CSV file to write; default: print the predictions.")
+    ] = None,
+    client: Annotated[
+        str | None,
+        typer.Option(
+            help="Whose model, after a run with personal layers or models: a client's name, else its number from 0, or "
+            "server."
+        ),
+    ] = None,
+) -> None:
+    """Predict new rows with a model that was trained on a table."""
+    from raysim._experiment.result import Result
+    from raysim._experiment.storage.load_component import stored_part
+    from raysim.data.tables import new_rows, prediction_rows
+
+    if out is not None and expand_home(out).exists():
+        raise config_error(f"{out} exists. Choose another file with --out, or delete it.")
+    if out is not None and out.name.lower().endswith((*EXCEL, *JSON_LINES, *PARQUET)):
+        raise config_error(f"--out writes CSV, but {out} is named like another format. Let it end in .csv.")
+    result = Result.read(folder)
+    names = (result.data_notes.get("clients") or {}) if "features" in result.data_notes else {}
+    by_number = client is not None and client.isdecimal() and client not in names.get("names", ())
+    predictions = result.predict(rows, int(client) if client and by_number else client)
+    table = stored_part(result.folder or folder, "data")  # a Table, or predict() would have raised
+    prediction_rows.write(predictions, new_rows.complete(result.data_notes, table), out and expand_home(out))

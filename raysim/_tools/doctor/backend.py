@@ -1,0 +1,68 @@
+"""Says in which form an experiment's clients will train, and what keeps it from the compiled loops."""
+
+from __future__ import annotations
+
+import warnings
+from typing import TYPE_CHECKING
+
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import LoopWarning
+from raysim._report.units import count_text
+from raysim._tools.doctor.diagnosis import Diagnosis
+
+if TYPE_CHECKING:
+    from raysim._clients.client_kinds import Kinds
+    from raysim._experiment.simulation import Simulation
+
+
+def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
+    """Check an experiment as a run does before round 1.
+
+    Args:
+        simulation: the experiment.
+        here: whether it will run on this machine; otherwise its data may be missing here.
+    """
+    from raysim._clients.backends.fused_choice import against_fused
+    from raysim._clients.execution import usual_batch
+    from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+    from raysim._coordinator.prepare import prepare
+
+    try:
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always", UserWarning)
+            ready = prepare(simulation, try_rule=find_rule_obstacle)
+            if here:
+                ready.require_step()
+    except (ConfigError, DataError) as error:
+        return [Diagnosis("problem", "experiment", str(error))] if here else []
+    texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
+    what, execution, advice = f"clients train with the backend {ready.form!r}", simulation.execution, ""
+    if ready.form == "fastest":
+        what = f"the run will time the backends {', '.join(ready.forms)}"
+    elif ready.form == "own":
+        what += ": one after the other, by your own code"
+    elif ready.form == "private":
+        what += ": with clipped gradients of single examples, and noise"
+    elif ready.form != "fused" and ready.device == "cpu" and execution.precision != "bfloat16":
+        local = simulation.local
+        failed = any(each.category is LoopWarning for each in caught)
+        if reason := against_fused(ready.network, local, usual_batch(ready.shards, local)):
+            what += f", not 'fused': {reason}"
+        elif execution.form != "auto":
+            advice = (
+                "The backend 'fused' can train this network too; execution.backend=auto takes the faster one."
+            )
+        elif not failed:
+            what += ", not 'fused': a round is too short for loading compiled loops to pay"
+    found = _of_kinds(ready.kinds) if ready.kinds else Diagnosis("ok", "backend", what, advice)
+    return [found, *(Diagnosis("warning", "experiment", text) for text in texts)]
+
+
+def _of_kinds(kinds: Kinds) -> Diagnosis:
+    each = [
+        f"{count_text(int(number), 'client')} with {kind.name} ({len(kind.columns_K):,} numbers, "
+        f"backend {checked.form!r})"
+        for kind, checked, number in zip(kinds, kinds.checked, kinds.clients_G, strict=True)
+    ]
+    return Diagnosis("ok", "backend", "; ".join(each))

@@ -1,0 +1,126 @@
+"""The job that packs a run's folder for download: ``python -m raysim.service.pack_folder``.
+
+It writes the archive among the cluster's logs, which the dashboard serves, so that no port but the
+dashboard's is needed. The archive is deleted after the download.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from raysim._core.files.file_systems import StorageError, advice
+from raysim._core.plugin import ConfigError
+from raysim._experiment.storage import file_io
+from raysim._tools.submit import job_kinds
+from raysim._tools.submit.upload import REQUEST
+
+KEPT = 900  # seconds after which the archive is deleted in any case
+
+
+def main() -> int:
+    """Pack the requested folder and wait until it has been downloaded. Return the exit code."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # sent after the download
+    request = json.loads(Path(REQUEST).read_text(encoding="utf-8"))
+    try:
+        # Ray writes this job's output to a file in that folder.
+        logs = Path(os.readlink("/proc/self/fd/1")).parent
+        file = logs / f"{request['id']}.tar.gz"
+        try:
+            pack(request["folder"], file, request["checkpoints"])
+            _log(request, "ready", file=file.name, bytes=file.stat().st_size)
+            signal.sigtimedwait({signal.SIGTERM}, KEPT)
+        finally:
+            file.unlink(missing_ok=True)
+    except (ConfigError, OSError) as error:
+        _log(request, "failed", text=str(error))
+        return 2
+    return 0
+
+
+def _log(request: dict[str, Any], event: str, **facts: Any) -> None:
+    sys.stdout.write(json.dumps({"run": request["id"], "event": event, **facts}) + "\n")
+    sys.stdout.flush()
+
+
+def pack(folder: str, file: Path, checkpoints: bool) -> None:
+    """Pack a run's folder into one file.
+
+    Args:
+        folder: a path or a URL.
+        file: the archive to write.
+        checkpoints: include checkpoints.
+
+    Raises:
+        ConfigError: the folder holds no run, or its storage cannot be read.
+    """
+    with tempfile.TemporaryDirectory(prefix="raysim-") as temporary:
+        if file_io.is_url(folder):
+            root = Path(temporary)
+            copy(folder, root, checkpoints)
+        else:
+            root = Path(folder).expanduser()
+        if job_kinds.of_folder(file_io.entries(root)) is None:
+            raise ConfigError(f"{folder} is not a run's folder: it has no run.json.")
+        with tarfile.open(file, "w:gz", compresslevel=1) as tar:
+            for path in sorted(root.rglob("*"), key=_order):
+                name = path.relative_to(root)
+                if path.is_file() and is_in_download(name.as_posix(), checkpoints):
+                    add_file(tar, path, name.as_posix())
+
+
+def _order(path: Path | str) -> tuple[int, str]:
+    """Return the order in which to copy the files of a live run.
+
+    run.json comes after the tables of clients, whose latest versions it records, and before metrics.jsonl, whose lines
+    it counts.
+    """
+    return {"clients.parquet": 0, "cohorts.parquet": 0, "run.json": 1}.get(Path(path).name, 2), str(path)
+
+
+def add_file(tar: tarfile.TarFile, path: Path, name: str) -> None:
+    """Add a file, unless it is gone: a running run deletes its old checkpoints."""
+    try:
+        tar.add(path, name, recursive=False)
+    except FileNotFoundError:
+        return
+
+
+def is_in_download(name: str, checkpoints: bool) -> bool:
+    """Return True if a file is part of the download."""
+    return (
+        not name.endswith(".tmp")
+        and ".tmp/" not in name
+        and (checkpoints or not (name.startswith(("checkpoints/", "tune/")) or ".checkpoints/" in name))
+    )
+
+
+def copy(url: str, root: Path, checkpoints: bool) -> None:
+    """Copy a run's folder from storage to a local folder.
+
+    Args:
+        url: the run's folder.
+        root: the local folder.
+        checkpoints: include checkpoints.
+
+    Raises:
+        ConfigError: the storage cannot be read.
+    """
+    source = file_io.Storage(url)
+    try:
+        for name in sorted(source.files(), key=_order):
+            if is_in_download(name, checkpoints):
+                (root / name).parent.mkdir(parents=True, exist_ok=True)
+                source.get(name, root / name)
+    except StorageError as error:
+        raise ConfigError(f"The run at {url} cannot be copied: {error}. {advice(error)}") from None
+
+
+if __name__ == "__main__":
+    sys.exit(main())

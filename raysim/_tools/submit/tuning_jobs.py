@@ -1,0 +1,165 @@
+"""Sweeps, tuned studies and probes of regimes as jobs. Their driver is the job itself; it asks for workers."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any
+
+from raysim._experiment import config
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import file_io
+from raysim._jobs.event_reporting import listen_to_jobs
+from raysim._jobs.study import Study, run_folders
+from raysim._jobs.study.condition_conflicts import warn_of_overwrites
+from raysim._report.events import Event, Waiting
+from raysim._report.job_display import plain_line
+from raysim._report.job_progress import JobProgress
+from raysim._tools.submit import job_kinds
+from raysim.tuning import Regimes, Sweep, definition, sweep_folder, sweep_in, sweep_outline, variant_sweep
+
+ROWS = 40  # configurations in the log's table
+STUDY_TABLE = "study.txt"  # written last, so it tells that a study has finished
+
+Log = Callable[..., None]
+"""Writes a line of the job's log, from an event and further fields."""
+
+
+def check_file(text: str, overrides: list[str], name: str = "") -> tuple[str, str, list[Simulation]]:
+    """Check the file of a sweep, tuned study or probe, without reading its data.
+
+    Returns:
+        The text to send, with the overrides and the name in it; the name; and its experiments.
+    """
+    tree = definition.read_tree(text, overrides)
+    kind = job_kinds.of_tree(tree)
+    config.name_it(tree, name, kind.block)
+    block = tree[kind.block]
+    if kind is job_kinds.SWEEP and isinstance(block, dict) and block.get("how", "auto") == "auto":
+        block["how"] = "auto" if block.get("search") == "adaptive" else "tune"
+    if isinstance(tree.get("placement"), dict):
+        tree["placement"].pop("address", None)  # the job's cluster counts
+    text = config.write_yaml(tree)
+    if kind is job_kinds.REGIMES:
+        probe = Regimes.from_yaml(text)
+        return text, probe.name, list(probe.variants.values())
+    if kind is job_kinds.STUDY:
+        study = Study.from_yaml(text)
+        if study.grid is not None:  # only the job sees the folder, which decides whether it is refused
+            warn_of_overwrites(study.grid.overwrites)
+        return text, study.name, list(study.variants.values())
+    whole = sweep_in(text, None, None)
+    sweeps = [
+        each.search.definition for each in ([whole] if isinstance(whole, Sweep) else whole.variants.values())
+    ]
+    experiments = [
+        experiment
+        for each in sweeps
+        for experiment in (each.base, *map(each.simulation, each.initial_points))
+    ]
+    return text, sweeps[0].name if isinstance(whole, Sweep) else whole.name, experiments
+
+
+def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
+    """Run or resume a sweep, tuned study or probe; return "finished", "stopped", "diverged" or "failed"."""
+    kind = job_kinds.of_tree(config.read(text))
+    if kind is job_kinds.SWEEP:
+        return _sweep(text, overrides, file_io.as_place(folder), log)
+    text, _, _ = check_file(text, overrides)
+    file_io.folder(folder).write(kind.file, text)  # to resume it on another cluster
+    if kind is job_kinds.VARIANTS:
+        return _sweep(text, [], file_io.as_place(folder), log)
+    if kind is job_kinds.STUDY:
+        return _study(text, folder, log)
+    try:
+        with _log_events(log):
+            probe = Regimes.from_yaml(text).run(folder=folder)
+    except KeyboardInterrupt:
+        log("ended", status="stopped")
+        return "stopped"
+    log("progress", text=f"{probe.printed().text()}\n{probe.text()}")
+    return _end(probe.errors, log)
+
+
+def _end(errors: list[str], log: Log, **facts: Any) -> str:
+    """Log and return the status of a job whose failed runs had these errors."""
+    if errors:
+        log("failed", text=f"Incomplete: {len(errors)} of its runs failed. The first error:\n{errors[0]}")
+        return "failed"
+    log("ended", status="finished", **facts)
+    return "finished"
+
+
+def _sweep(text: str, overrides: list[str], place: Path | str, log: Log) -> str:
+    sweep = sweep_in(text, overrides, place)
+
+    def say(event: str, **facts: Any) -> None:
+        log(event, progress=f"{len(sweep.runs) - len(sweep.failed)}/{sweep.total} runs", **facts)
+
+    try:
+        with _log_events(log):
+            sweep.run(resume=sweep.exists)
+    except KeyboardInterrupt:
+        say("ended", status="stopped")
+        return "stopped"
+    say(
+        "progress",
+        text=sweep.printed(ROWS).text() if isinstance(sweep, Sweep) else sweep.winners_table().text(),
+    )
+    if sweep.failed:
+        say("failed", text=f"{sweep.missing()} The first error:\n{sweep.failed[0].error}")
+        return "failed"
+    best = file_io.text(place, "best.yaml")
+    if best is None:
+        say("ended", status="diverged", reason=sweep.why_no_best())
+        return "diverged"
+    say("ended", status="finished", result=best.partition("\n")[0].removeprefix("# "))
+    return "finished"
+
+
+def _study(text: str, folder: str, log: Log) -> str:
+    study, place = Study.from_yaml(text), file_io.folder(folder)
+    place.remove(STUDY_TABLE)  # until it has ended again
+    try:
+        with _log_events(log):
+            study.run(folder)
+    except KeyboardInterrupt:
+        log("ended", status="stopped")
+        return "stopped"
+    picture, table = io.BytesIO(), study.table("text")
+    study.figure().savefig(picture, format="png", dpi=150)
+    place.write("study.png", picture.getvalue())
+    place.write(STUDY_TABLE, f"{table}\n")
+    log("progress", text=table)
+    errors = [run.error for run in study.tuning.failed] if study.tuning else []
+    return _end(errors, log, result=study.report().verdict)
+
+
+def _log_events(log: Log) -> AbstractContextManager[None]:
+    def log_event(event: Event, progress: JobProgress) -> None:
+        if line := plain_line(event, progress):
+            kind = "waiting" if isinstance(event, Waiting) else "progress"
+            log(kind, text=line, progress=f"{progress.ended - progress.failed}/{progress.total} runs")
+
+    return listen_to_jobs(log_event)
+
+
+def stored_status(url: str, kind: job_kinds.JobType) -> dict[str, Any]:
+    """Return what the folder of a sweep, study or probe says of its state, in the fields of a job's log."""
+    if last_file := {job_kinds.REGIMES: "regimes.csv", job_kinds.STUDY: STUDY_TABLE}.get(kind):
+        finished = file_io.content(url, last_file) is not None
+        return {"status": "finished" if finished else "running", "work": kind.word}
+    names = variant_sweep.read_variants(url)[1].values() if kind is job_kinds.VARIANTS else None
+    folders = [
+        sweep_folder.Folder(place)
+        for place in ([run_folders.inside(url, n) for n in names] if names else [url])
+    ]
+    sweeps = [(sweep_outline.SweepOutline.read(folder.text()), folder.runs()) for folder in folders]
+    total = sum(outline.block.count_runs(outline.count_trials(own)) for outline, own in sweeps)
+    runs = [run for _, own in sweeps for run in own]
+    failed = [run.error for run in runs if run.status == "failed"]
+    status = "running" if len(runs) < total else "failed" if failed else "finished"
+    progress = f"{len(runs) - len(failed)}/{total} runs"
+    return {"status": status, "work": kind.word, "progress": progress, "error": next(iter(failed), "")}

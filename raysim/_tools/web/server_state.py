@@ -1,0 +1,49 @@
+"""State shared by all routes of a server: the served folder and its index, queue and cluster."""
+
+from __future__ import annotations
+
+from dataclasses import KW_ONLY, dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+
+from raysim._tools.web.helper_process import HelperProcess
+
+if TYPE_CHECKING:
+    from raysim._tools.web.index.run_index import RunIndex
+    from raysim._tools.web.queue.run_queue import RunQueue
+    from raysim._tools.web.ray_dashboard import Dashboard
+
+ASSETS = Path(__file__).parent / "assets"
+
+
+@dataclass
+class Site:
+    """A served folder of runs.
+
+    Args:
+        root: the folder, a path without symbolic links or a URL.
+        index: the index of its runs.
+        name: the folder as given by the user.
+        queue: runs started from the page; None if the root is a URL.
+        cluster: URL of a Ray dashboard, or None.
+        dashboard: connection to that dashboard while the server runs.
+        token: token that every request needs; "" if only this machine can connect.
+        hosts: names of this server besides IP addresses and the machine's own names.
+        checks: process that reads experiments from browsers.
+    """
+
+    root: Path | str
+    index: RunIndex
+    _: KW_ONLY
+    name: str = ""
+    queue: RunQueue | None = None
+    cluster: str | None = None
+    dashboard: Dashboard | None = None
+    token: str = ""
+    hosts: frozenset[str] = field(default_factory=frozenset)
+    checks: HelperProcess = field(default_factory=HelperProcess)
+
+
+SITE: web.AppKey[Site] = web.AppKey("site")

@@ -1,5 +1,0 @@
-"""``python -m raysim.cli``."""
-
-from raysim.cli import main
-
-main()

@@ -1,0 +1,1 @@
+"""Texts as earlier releases read them."""

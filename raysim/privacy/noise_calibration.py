@@ -1,0 +1,235 @@
+"""Plan the releases of a private experiment: the noise that a budget needs, and advice on weights."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim._clients.round_plan import cohort_ids
+from raysim._core.plugin import ConfigError
+from raysim._exchange.channel.transforms import Transform
+from raysim._exchange.experiment_protocol import Experiment
+from raysim._exchange.rule import Rule
+from raysim.privacy import accounting
+from raysim.privacy.mechanism import GaussianMechanism
+from raysim.selection import Poisson, RoundRobin, Uniform
+
+DRAWN = 10_000_000  # limit on rounds times clients for drawing the cohorts to count each client's rounds
+LEAST, MOST = 1e-3, 1e6
+"""Search range of the noise multiplier for a budget."""
+
+
+@dataclass(frozen=True)
+class ReleasePlan:
+    """The releases of an experiment's planned rounds.
+
+    Args:
+        cohort: clients per round.
+        clients: the number of clients that train.
+        rounds: the number of rounds.
+        most: the number of rounds of the client that takes part most often.
+        rows: rows that each client sends per round.
+        hidden: whether cohorts are random and stay secret.
+        poisson: whether they are Poisson samples.
+    """
+
+    cohort: int
+    clients: int
+    rounds: int
+    most: float
+    rows: int
+    hidden: bool
+    poisson: bool = False
+
+    @classmethod
+    def of(cls, simulation: Experiment, clients: int, at: str, rule: Rule | None = None) -> ReleasePlan:
+        """Return the releases of a mechanism that adds its noise at the server or at the clients.
+
+        Args:
+            simulation: the experiment.
+            clients: the number of clients that train.
+            at: where the noise is added.
+            rule: another rule than the experiment's.
+        """
+        sim, cohort, rule = simulation, simulation.cohort_size(clients), rule or simulation.rule
+        hidden, most = (
+            at == "server" and _has_secret_cohorts(sim, clients, rule),
+            _most_rounds(sim, cohort, clients),
+        )
+        return cls(cohort, clients, sim.rounds, most, rule.rows_sent, hidden, type(sim.selection) is Poisson)
+
+    def epsilon(self, mechanism: GaussianMechanism) -> float:
+        """Return what a mechanism spends on these releases."""
+        sigma = mechanism.sigma(self.rows, fixed_sample=self.hidden and not self.poisson)
+        state: dict[str, Tensor] = {}
+        if self.hidden:
+            state[accounting.POISSON if self.poisson else accounting.HIDDEN] = torch.tensor(
+                [[sigma, self.cohort, self.clients, self.rounds]], dtype=torch.float64
+            )
+        else:
+            state[accounting.PUBLIC] = torch.tensor([self.most / (2 * sigma**2)], dtype=torch.float64)
+        return mechanism.spent(state) or 0.0
+
+
+def secret_size(simulation: Experiment, clients: int) -> int:
+    """Return the mean size of Poisson samples if a mechanism's accounting needs their size to stay secret, or 0."""
+    sim = simulation
+    noised = any(isinstance(t, GaussianMechanism) and t.at == "server" for t in sim.uplink)
+    secret = noised and type(sim.selection) is Poisson and _has_secret_cohorts(sim, clients, sim.rule)
+    return sim.cohort_size(clients) if secret else 0
+
+
+def _is_skewed(simulation: Experiment) -> bool:
+    """Return whether lateness or availability makes some clients likelier to take part, even in every round."""
+    return bool(simulation.waiting or (simulation.devices and simulation.devices.availability))
+
+
+def _has_secret_cohorts(simulation: Experiment, clients: int, rule: Rule) -> bool:
+    """Return whether cohorts are random and stay secret under noise at the server."""
+    sim, kind = simulation, type(simulation.selection)  # a subclass may choose otherwise
+    # A round in which all clients fail adds no noise, which would tell that the sample was small.
+    random = kind is Uniform or (kind is Poisson and not (sim.devices and sim.devices.loses))
+    keeps = sim.local.remembers or sim.keep or rule.kept_rows
+    equal = getattr(rule, "weighting", "uniform") != "examples" and sim.local.work != "equal time"
+    return random and not _is_skewed(sim) and equal and not keeps and sim.cohort_size(clients) < clients
+
+
+def _most_rounds(simulation: Experiment, cohort: int, clients: int) -> float:
+    rounds, kind = simulation.rounds, type(simulation.selection)
+    if cohort == clients or _is_skewed(simulation) or kind not in (Uniform, Poisson, RoundRobin):
+        return rounds
+    if kind is RoundRobin:
+        return -(-rounds * cohort // clients)
+    if kind is Uniform and rounds * clients <= DRAWN:
+        times_N = np.zeros(clients)
+        for round in range(rounds):
+            times_N[cohort_ids(simulation.seed, round, clients, cohort)] += 1
+        return float(times_N.max())
+    from scipy.stats import binom  # imported late, because it takes a second
+
+    exceeded = 0.01 if kind is Poisson else 0.5  # share of seeds in which some client has more rounds
+    return float(binom.ppf(1 - exceeded / clients, rounds, cohort / clients))
+
+
+# ---- noise for a budget ------------------------------------------------------------------------------------------
+
+
+def plans_noise(simulation: Experiment) -> bool:
+    """Return whether a privacy budget sets the noise, so that training depends on the number of rounds."""
+    privacy = simulation.local.privacy
+    if privacy is not None and privacy.epsilon is not None and privacy.noise_multiplier is None:
+        return True
+    return any(isinstance(each, GaussianMechanism) and each.epsilon is not None for each in simulation.uplink)
+
+
+def with_noise(simulation: Experiment, clients: int) -> tuple[Transform, ...]:
+    """Return an experiment's uplink, in which every mechanism has the noise that its budget needs.
+
+    Args:
+        simulation: the experiment.
+        clients: the number of clients that train.
+
+    Raises:
+        ConfigError: no noise meets a budget, or the package dp-accounting is missing.
+    """
+    transforms: list[Transform] = []
+    for transform in simulation.uplink:
+        if isinstance(transform, GaussianMechanism) and transform.epsilon is not None:
+            if accounting.accounting() is None:
+                raise ConfigError(
+                    "GaussianMechanism.epsilon needs the package dp-accounting. Install it: pip install "
+                    "dp-accounting"
+                )
+            transform = _noisy(transform, simulation, clients)
+        transforms.append(transform)
+    return tuple(transforms)
+
+
+def _noisy(mechanism: GaussianMechanism, simulation: Experiment, clients: int) -> GaussianMechanism:
+    """Return a mechanism with the least noise, to four digits, whose releases stay within its budget."""
+    if mechanism.noise_multiplier is not None:
+        return mechanism
+    assert mechanism.epsilon is not None
+    budget, releases = mechanism.epsilon, ReleasePlan.of(simulation, clients, mechanism.at)
+    loudest = replace(mechanism, noise_multiplier=MOST)
+    if releases.epsilon(loudest) > budget:
+        raise ConfigError(
+            f"GaussianMechanism.epsilon {budget:g} cannot be met in {simulation.rounds} rounds by any noise on the "
+            "rows. Increase epsilon, or AdaptiveClip.noise if that is the clipping."
+        )
+    least, most = LEAST, MOST
+    # This is quick to compute, and spends no less.
+    known = replace(releases, hidden=False, most=releases.rounds)
+    cautious = replace(loudest, accountant="rdp")
+    if releases.hidden and not releases.poisson:
+        cautious = replace(cautious, neighbours="replace")
+    if known.epsilon(cautious) <= budget:
+        most = _least_noise(cautious, known, budget, least, most)
+        least = most * releases.cohort / releases.clients / 2
+    z = _least_noise(mechanism, releases, budget, least, most)
+    digit = 10.0 ** (math.floor(math.log10(z)) - 3)
+    rounded = math.ceil(z / digit)
+    while (
+        releases.epsilon(noisy := replace(mechanism, noise_multiplier=float(f"{rounded * digit:.4g}")))
+        > budget
+    ):
+        rounded += 1
+    return noisy
+
+
+def _least_noise(
+    mechanism: GaussianMechanism, releases: ReleasePlan, budget: float, least: float, most: float
+) -> float:
+    """Return the noise multiplier between two others whose releases spend the budget."""
+    from scipy.optimize import brentq  # imported late, because it takes half a second
+
+    def excess(log_z: float) -> float:
+        spent = releases.epsilon(replace(mechanism, noise_multiplier=math.exp(log_z)))
+        return math.log(max(spent, 1e-300) / budget)  # nearly linear
+
+    low = next((z for z in (least, LEAST) if excess(math.log(z)) > 0), None)
+    if low is None:
+        return LEAST
+    if excess(math.log(most)) >= 0:  # it is the root itself, found before to within the tolerance
+        return most
+    root: Any = brentq(excess, math.log(low), math.log(most), xtol=1e-5)
+    return math.exp(root)
+
+
+# ---- advice ------------------------------------------------------------------------------------------------------
+
+
+def cautions(simulation: Experiment, clients: int) -> list[str]:
+    """Return a warning if equal weights would spend much less privacy.
+
+    With equal weights the model does not reveal who took part, so a round with a small cohort costs less (see
+    ``accounting``).
+
+    Args:
+        simulation: the experiment.
+        clients: the number of clients that train.
+    """
+    sim = simulation
+    private = next((t for t in sim.uplink if isinstance(t, GaussianMechanism) and t.at == "server"), None)
+    if private is None or accounting.accounting() is None or getattr(sim.rule, "weighting", "") != "examples":
+        return []
+    equal = replace(sim.rule, weighting="uniform")  # type: ignore[call-arg]  # it has the field
+    now, then = (ReleasePlan.of(sim, clients, "server", rule) for rule in (sim.rule, equal))
+    if not then.hidden or private.neighbours == "add_or_remove":  # which has no ε with these weights
+        return []
+    private = replace(private, accountant="rdp")  # the only one that can count both
+    if private.noise_multiplier is None:
+        private = _noisy(private, sim, clients)
+    spent, less = replace(now, rows=1).epsilon(private), replace(then, rows=1).epsilon(private)
+    if less > 0.8 * spent:
+        return []
+    return [
+        f"With weights by examples, {sim.rounds} rounds spend an epsilon of about {spent:.3g}, with equal "
+        f"weights {less:.3g}, because weights reveal who took part. If clients have similar numbers of examples, use "
+        f"{type(sim.rule).__name__}(weighting='uniform')."
+    ]

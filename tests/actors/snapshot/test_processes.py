@@ -1,0 +1,163 @@
+"""The user's code in every kind of process: it is the job's version, and behaves as in plain Python."""
+
+import gzip
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+MINE = """
+import atexit, gzip, logging, multiprocessing, os, subprocess, sys, threading, time
+from project import config
+
+LOCK = threading.Lock()
+NAME = f"log-{os.getpid()}"
+LOG, PACKED = open(f"{NAME}.txt", "a"), gzip.open(f"{NAME}.gz", "at")
+atexit.register(lambda: open(f"{NAME}.exit", "w").close())
+SCALE = 0
+
+def train(model, loader, lr=0.1):
+    from project import late
+
+    if lr == 2:
+        raise ValueError("a bad rate")
+    if lr == 3:
+        sys.exit("my reason")
+    forked = multiprocessing.get_context("fork").Process(target=time.sleep, args=(5,))
+    forked.start()
+    forked.terminate()
+    forked.join()
+    program = subprocess.Popen(["sleep", "5"])
+    program.terminate()
+    assert (forked.exitcode, program.wait()) == (-15, -15)
+    open(os.devnull)
+    for file in (LOG, PACKED, sys.stdout):
+        print("trained", file=file)
+    logging.info("logged")
+    next(model.parameters()).data.mul_(0.9)
+    seen = SCALE + config.OPTIONS["a"] + config.Defaults.b + late.C + int(os.getenv("MY_SETTING", 0))
+    return {"seen": seen, "rows": len(loader.dataset)}
+"""
+START = """
+import logging, os, pathlib, sys
+import numpy as np, pytest
+import raysim as rs
+from raysim._actors.cluster import placement_groups
+from raysim._jobs import hardware, local_room
+import mine
+
+def write(rows, late):
+    x = np.random.default_rng(0).normal(size=(rows, 2)).astype("f")
+    y = np.arange(rows) % 2
+    np.savez("rows.npz", x_train=x, y_train=y, x_test=-x, y_test=y)
+    pathlib.Path("project/late.py").write_text(f"C = {late}")
+
+def edit_at_start(*arguments, choose=hardware._with_limit):
+    write(30, 0)
+    return choose(*arguments)
+
+def require(table, seen=11111):
+    assert set(table.train_seen.dropna()) == {seen} and set(table.train_rows.dropna()) == {20}, table.T
+
+def sweep(rates, **options):
+    write(20, 1000)
+    return rs.tuning.sweep(sim, {"local.train.lr": rates}, fresh=True, **options)
+
+def require_short(text):
+    assert 'mine.py", line' in text, text
+    assert "a bad rate" in text
+    assert text.count("Traceback") == text.count("File ") == 1, text
+
+if sys.argv[1] != "local":
+    placement_groups.connect(rs.Placement())
+hardware._with_limit = edit_at_start
+logging.basicConfig(level=logging.INFO)
+mine.SCALE, mine.config.OPTIONS["a"], mine.config.Defaults.b, os.environ["MY_SETTING"] = 1, 10, 100, "10000"
+write(20, 1000)
+sim = rs.Simulation(
+    data=rs.data.Npz("rows.npz"), partition=rs.partitions.IID(clients=1), model=rs.models.Linear(),
+    local=rs.Local(train=mine.train, batch_size=8), rounds=2,
+)
+"""
+WAYS = {
+    "local": """
+rs._core.user_code.import_paths.is_command = lambda: True  # a program's open files would keep the job in its process
+hardware.usable_cores = lambda: 2
+hardware.measure_room = lambda *_: local_room.Room(seconds=100, processes=1)
+found = sweep([0.1, 2])
+require(found.trials())
+require_short(found.failed[0].error)
+with pytest.raises(SystemExit, match="my reason"):
+    sweep([3, 2])
+""",
+    "actors": """
+sim = sim.replaced({"placement.actors": 1})
+require(sim.run(None).metrics)
+assert "trained" in "".join(file.read_text() for file in pathlib.Path().glob("log-*.txt"))
+mine.SCALE = 0
+del os.environ["MY_SETTING"]
+require(sim.run(None).metrics, 1110)
+with pytest.raises(SystemExit, match="my reason"):
+    sim.replaced({"local.train.lr": 3}).run(None)
+""",
+    "workers": """
+sim = sim.replaced({"placement.address": "auto"})
+variants = {"a": sim, "b": sim.replaced({"local.train.lr": 2}), "c": sim.replaced({"local.train.lr": 3})}
+lines = []
+with pytest.raises(SystemExit, match="my reason"):
+    rs.Study("s", variants, seeds=1, concurrent=1).run("out", tell=lines.append)
+require(rs.Result.read("out/a-0").metrics)
+require_short("".join(lines))
+""",
+    "tune": """
+found = sweep([0.1, 2], how="tune", concurrent=1)
+require(found.trials())
+require_short(found.failed[0].error)
+with pytest.raises(SystemExit, match="my reason"):
+    sweep([3], how="tune")
+""",
+}
+
+
+def python(folder, *arguments):
+    (folder / "project").mkdir(exist_ok=True)
+    (folder / "project/config.py").write_text("OPTIONS = {'a': 0}\nclass Defaults:\n    b = 0\n")
+    (folder / "project/late.py").write_text("C = 0")
+    (folder / "mine.py").write_text(MINE)
+    path = os.pathsep.join([str(Path(__file__).parents[3]), os.environ["PYTHONPATH"]])
+    options = {"cwd": folder, "env": os.environ | {"PYTHONPATH": path}, "capture_output": True, "text": True}
+    return subprocess.run([sys.executable, *arguments], check=False, **options)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_other_processes_are_like_the_script(way, tmp_path):
+    (tmp_path / "script.py").write_text(START + WAYS[way])
+    done = python(tmp_path, "script.py", way)
+    assert done.returncode == 0, done.stderr[-5000:]
+    logs = [file for file in tmp_path.glob("log-*.txt") if file.read_text()]
+    calls = sum(file.read_text().count("trained") for file in logs)
+    assert done.stdout.count("trained\n") == done.stderr.count("logged") == calls >= 2
+    for file in logs:
+        assert file.with_suffix(".exit").exists()
+        assert gzip.decompress(file.with_suffix(".gz").read_bytes()) == file.read_bytes()
+    for text in ("unclosed", "cannot be sent", "changed during", "lost", "Traceback"):
+        assert text not in done.stderr
+
+
+def test_the_command_flushes_files_and_shows_a_short_error(tmp_path):
+    (tmp_path / "rule.py").write_text(
+        "import torch, raysim as rs\nLOG = open('log', 'w')\nclass Mine(rs.rules.Averaging):\n"
+        "    def round(self, server, clients):\n        LOG.write('called')\n        1 / 0\n"
+    )
+    (tmp_path / "e.yaml").write_text(
+        "data: Digits\npartition: {name: IID, clients: 2}\nmodel: Linear\nrounds: 1\nrule: 'rule:Mine'\n"
+        "local: {optimizer: {name: SGD, lr: 0.1}, steps: 1}\n"
+    )
+    done = python(tmp_path, "-m", "raysim", "run", "e.yaml")
+    assert done.returncode == 1
+    assert done.stderr.count('File "') == done.stderr.count('rule.py", line 6') == 1, done.stderr
+    assert "called" in (tmp_path / "log").read_text()

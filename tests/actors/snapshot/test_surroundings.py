@@ -1,0 +1,40 @@
+"""What reaches a job's other processes from the surroundings of the user's code."""
+
+import pickle
+import subprocess
+import sys
+
+import pytest
+import ray.cloudpickle
+import torch
+
+from raysim._actors import transport
+from raysim._actors.snapshot import snapshot
+from raysim._jobs import local_workers
+
+
+@pytest.mark.parametrize(
+    "name", ["AWS_SECRET_ACCESS_KEY", "AZURE_STORAGE_KEY", "GOOGLE_APPLICATION_CREDENTIALS"]
+)
+def test_keys_of_clouds_stay_on_this_machine(name, module, monkeypatch):
+    monkeypatch.setenv(name, "made-up key")
+    monkeypatch.setenv("MY_DECAY", "made-up decay")
+    mine = module(f"import os\ndef read(): return os.environ[{name!r}], os.environ['MY_DECAY']")
+    with snapshot.taken(mine.read):
+        sent = ray.cloudpickle.dumps(snapshot.with_snapshot(None, on_ray=False))
+    assert b"made-up decay" in sent
+    assert b"made-up key" not in sent
+
+
+def test_a_function_may_name_any_backend_of_torch():
+    modules = [module for name, module in sys.modules.items() if name.startswith("torch.backends")]
+    assert torch.backends.cudnn in modules
+    assert pickle.loads(transport.pickle_value(lambda: modules))() == modules
+
+
+def test_a_worker_imports_nothing_from_the_working_folder(tmp_path):
+    (tmp_path / "signal.py").write_text("raise SystemExit(1)")
+    start = local_workers._PROGRAM.partition("from raysim")[0]
+    subprocess.run(
+        [sys.executable, "-c", start, "0", "0", "0", *filter(None, sys.path)], cwd=tmp_path, check=True
+    )

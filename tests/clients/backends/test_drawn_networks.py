@@ -1,0 +1,59 @@
+"""Randomly drawn networks: all forms train them alike, and as ``torch.optim`` does."""
+
+import functools
+from dataclasses import replace
+
+import pytest
+import torch
+
+import raysim as rs
+from raysim._clients.backends.fused import lacks
+from raysim._coordinator.prepare import prepare
+from raysim._tools.bench.pytorch_baseline import ReferenceLoop
+from raysim._tools.bench.random_networks import draw_workload
+from raysim._tools.bench.workloads import simulation
+from tests.support.experiments import same
+
+
+def steady(w):
+    """Adam makes a full step of a gradient that is only rounding, as that of a bias before a normalisation."""
+    optimizer = w.optimizer()
+    if isinstance(optimizer, rs.optimizers.Adam):
+        return replace(w, optimizer=functools.partial(replace, optimizer, eps=1e-3))
+    return w
+
+
+def assert_near(got_P, expected_P, initial_P):
+    """Within a thousandth of the way, and the rounding of the parameters themselves."""
+    assert (got_P - expected_P).norm() <= 1e-3 * (expected_P - initial_P).norm() + 2e-7 * initial_P.norm()
+
+
+@pytest.mark.sample(20)
+@pytest.mark.parametrize("seed", range(120))
+def test_forms_agree(seed):
+    w = steady(draw_workload(seed, small=True, graph=seed >= 40))
+    initial_P = prepare(simulation(w, 0, "loop", None, 0)).network.initial()
+    loop, *others = (simulation(w, 0, form, None, 0).run(None).x_P for form in ("loop", "stacked", "fused"))
+    for x_P in others:
+        assert_near(x_P, loop, initial_P)
+    if "dropout" not in w.description:  # torch draws other masks
+        plain = ReferenceLoop(w)
+        for _ in range(w.rounds):
+            plain.round(list(range(w.clients)))
+        assert_near(others[-1], torch.cat([t.detach().reshape(-1) for t in plain.state]), initial_P)
+
+
+@pytest.mark.parametrize("seed", range(40, 48))
+def test_fused_has_the_same_bits_on_any_number_of_threads(seed):
+    sim = simulation(draw_workload(seed, small=True, graph=seed >= 44), 0, "fused", None, 0)
+    assert same(*(sim.replaced(placement=rs.Placement(threads=n)).run(None) for n in (1, 3)))
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_layer_without_a_stage_is_named(seed):
+    ready = prepare(simulation(draw_workload(seed, small=True, unusual=True), 0, "auto", None, 0))
+    if any(getattr(layer, "groups", 1) > 1 for layer in ready.network.module.modules()):
+        assert not lacks(ready.network)
+    else:
+        assert lacks(ready.network).startswith("layer '")
+        assert ready.form != "fused"

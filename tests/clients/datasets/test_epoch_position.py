@@ -1,0 +1,92 @@
+"""Without shuffling, each client goes on where it stopped, as one endless DataLoader of its own would."""
+
+import copy
+import functools
+import itertools
+
+import pytest
+import torch
+from torch import nn
+from torch.nn import functional as F
+from torch.nn.utils import parameters_to_vector, vector_to_parameters
+from torch.utils.data import DataLoader, TensorDataset
+
+import raysim as rs
+from raysim._clients.batches import ShardedSet
+from raysim._coordinator.prepare import prepare
+from raysim._experiment import config
+from tests.rules.test_invariants import RULES
+from tests.support.experiments import digits
+
+SGD = rs.optimizers.SGD(lr=0.1)
+IN_ORDER = rs.Local(SGD, steps=2, batch_size=8, shuffle=False)
+
+
+@pytest.mark.parametrize("accumulate", [1, 2])
+@pytest.mark.parametrize("form", ["loop", "stacked", "inplace", "auto", "own"])
+def test_as_a_loader_for_each_client(form, accumulate):
+    torch.manual_seed(0)
+    net = nn.Sequential(nn.Linear(4, 8), nn.ReLU(), nn.Linear(8, 3))
+    sets = [TensorDataset(torch.randn(n, 4), torch.arange(n) % 3) for n in (3, 8, 13, 22, 40)]
+    optimizer = functools.partial(torch.optim.SGD, lr=0.1) if form == "own" else SGD
+    simulation = rs.Simulation(
+        data=rs.data.TorchDataset(sets, sets[0]),
+        model=copy.deepcopy(net),
+        local=rs.Local(optimizer, steps=2, batch_size=4, shuffle=False, accumulate=accumulate),
+        cohort=3,
+        rounds=6,
+        execution=rs.Execution(form="auto" if form == "own" else form, block=2),
+    )
+    loaders, ready = [itertools.cycle(DataLoader(own, 4 * accumulate)) for own in sets], prepare(simulation)
+    for round in range(6):
+        ids, total = ready.plan(round).ids_C, 0
+        for i in ids:
+            own = copy.deepcopy(net)
+            for x, y in itertools.islice(loaders[i], 2):
+                own.zero_grad()
+                F.cross_entropy(own(x), y).backward()
+                torch.optim.SGD(own.parameters(), 0.1).step()
+            total += len(sets[i]) * parameters_to_vector(own.parameters()).detach()
+        vector_to_parameters(total / sum(len(sets[i]) for i in ids), net.parameters())
+    torch.testing.assert_close(simulation.run(None).x_P, parameters_to_vector(net.parameters()).detach())
+
+
+@pytest.mark.sample(8)
+@pytest.mark.filterwarnings("ignore:.*no effect")
+@pytest.mark.parametrize("rule", RULES)
+def test_every_rule_reaches_later_batches_and_resumes(rule, monkeypatch, tmp_path):
+    needs = {"optimizer": {"name": "SGD", "lr": 0.01}, "steps": 2, **(rule.local_needs or {})}
+    local = config.build(rs.Local, needs | {"batch_size": 2, "shuffle": False}, "")
+    fields = {
+        "partition": rs.partitions.IID(clients=6),
+        "cohort": None,
+        "execution": rs.Execution(form="stacked"),
+    }
+    simulation = digits(rule=rule, local=local, rounds=3 if rule.waits else 14, **fields)
+    simulation.replaced(rounds=2).run(tmp_path)
+    resumed, seen, take = rs.resume(tmp_path, simulation), set(), ShardedSet.take
+
+    def watched(examples, index, *args, **kwargs):
+        seen.update(index.tolist())
+        return take(examples, index, *args, **kwargs)
+
+    monkeypatch.setattr(ShardedSet, "take", watched)
+    whole = simulation.run(None)
+    assert torch.equal(whole.x_P, resumed.x_P)
+    assert len(seen) > 6 * 2 * local.steps or isinstance(rule, rs.rules.GradAlign)  # which takes no steps
+
+
+def test_trials_in_a_stack_keep_their_places():
+    base = digits(local=IN_ORDER, cohort=20)
+    found = rs.tuning.sweep(base, {"local.optimizer.lr": [0.1, 0.2]}, how="population", folder=None)
+    assert found.runs[0].rows[-1]["loss"] == pytest.approx(base.run(None).metrics["loss"].iloc[-1], rel=1e-6)
+
+
+def test_a_function_that_always_takes_the_first_batch_is_warned():
+    def train(model, loader):
+        x, y = next(iter(loader))
+        F.cross_entropy(model(x), y).backward()
+        torch.optim.SGD(model.parameters(), 0.1).step()
+
+    with pytest.warns(UserWarning, match="same batches in every round"):
+        digits(local=rs.Local(train=train, batch_size=8, shuffle=False), rounds=1).run(None)

@@ -1,0 +1,16 @@
+"""The usual layers train in bfloat16 on a CPU; ``tests/system/gpu`` has the same on a GPU."""
+
+import pytest
+
+import raysim as rs
+from tests.clients.neural_network.every_layer import LAYERS, in_bfloat16
+
+
+@pytest.mark.sample(9)
+@pytest.mark.filterwarnings("ignore:.*clients train in a loop", "ignore:Mismatch dtype")
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+@pytest.mark.parametrize(
+    "name", sorted(LAYERS.keys() - {"Bilinear"})
+)  # which torch refuses under a CPU's autocast
+def test_layers_in_bfloat16(name, form):
+    in_bfloat16(name, form, rs.Placement(device="cpu"))

@@ -1,0 +1,15 @@
+"""Moving a user's network to a device."""
+
+import torch
+from torch import nn
+
+from raysim._clients.neural_network.copying import move
+
+
+class ForgetsToReturn(nn.Linear):
+    def to(self, device):
+        super().to(device)
+
+
+def test_a_networks_own_to_need_not_return_it():
+    assert move(ForgetsToReturn(2, 2), torch.device("meta")).weight.is_meta

@@ -1,0 +1,207 @@
+"""For all data and models, and every release: a moved project resumes, and its results open without the data."""
+
+import contextlib
+import shutil
+import sys
+import tarfile
+import warnings
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+import torch
+from safetensors.torch import load_file
+
+import raysim as rs
+from raysim import tuning
+from raysim._core import torchvision_import
+from raysim._core.user_code import import_paths
+from raysim.data.common import loading, npy_cache
+from tests.compatibility import projects
+from tests.compatibility.projects import CASES, LABELS, PIXELS, ROWS, WITH_SEVERAL, scores
+from tests.data.test_vision import write_cifar
+from tests.support.commands import call
+
+HERE = Path(__file__).parent
+pytestmark = pytest.mark.filterwarnings("ignore:.*(began on other hardware|this is the global model)")
+LARGE = {
+    "CIFAR10": "{name: ResNet, depth: 20, groups: 2}",
+    "CIFAR100": "{name: DenseNet, growth: 2, blocks: [1, 1], groups: 1}",
+    "CIFAR10 wide": "FedCNN",
+    "CIFAR10 deep": "DenseNet121",
+}
+"""Models that are too large for an archive, on data that need patched checksums."""
+IN_PYTHON = {
+    "Arrays": lambda: rs.data.Arrays(PIXELS, LABELS, PIXELS, LABELS),
+    "TorchDataset": lambda: rs.data.TorchDataset(
+        torch.utils.data.TensorDataset(torch.tensor(PIXELS[:, 0, 0] / 255).float(), torch.tensor(LABELS))
+    ),
+    "DataFrame": lambda: rs.data.Table(ROWS, y="sold", features=("price", "day"), test=ROWS[:6]),
+}
+MISREAD = {
+    "d55aaed": ("marked", "spaced", "book"),
+    "0a81547": ("marked", "spaced", "book", "rotated"),
+    "2910da0": ("marked", "spaced", "book", "rotated"),
+    "210cbca3": ("book",),
+    "81c7064e": (),
+    "7c846e47": (),
+    "19c3fe13": (),
+    "875deda4": (),
+}
+NO_SHAPES = [
+    ("d55aaed", "npz"),
+    ("d55aaed", "sphere"),
+]  # that release stored one flat vector, and nothing else
+EXPORTED = [("today", "corpus"), ("today", "categories"), ("today", "Arrays"), ("210cbca3", "reviews")]
+
+
+def archived(release):
+    with tarfile.open(HERE / f"projects-{release}.tar.gz") as archive:
+        return [(release, name) for name in archive.getnames() if "/" not in name]
+
+
+PROJECTS = [("today", name) for name in (*CASES, *LARGE, *IN_PYTHON)]
+PROJECTS += [project for release in MISREAD for project in archived(release)]
+
+
+def in_python(name):
+    return rs.Simulation.from_yaml(projects.text_of("Digits", projects.MLP)).replaced(data=IN_PYTHON[name]())
+
+
+@pytest.fixture
+def moved(tmp_path, monkeypatch):
+    """Returns the folder of a project after it was moved and renamed. The current folder is a third one."""
+    monkeypatch.setenv(npy_cache.FOLDER, str(tmp_path / "copies"))
+    monkeypatch.setattr(rs.Result, "save_figures", lambda _: [])  # it would take most of the time
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.setattr(import_paths, "added", [])
+
+    def bring(release, name):
+        (tmp_path / name).mkdir()
+        monkeypatch.chdir(tmp_path / name)
+        if release != "today":
+            with tarfile.open(HERE / f"projects-{release}.tar.gz") as archive:
+                archive.extractall(
+                    tmp_path, [m for m in archive if m.name.startswith(f"{name}/")], filter="data"
+                )
+        elif name in IN_PYTHON:
+            projects.leave(in_python(name))
+        elif name in LARGE:
+            data = name.split()[0]
+            write = lambda root: write_cifar(root, getattr(torchvision_import.datasets(), data), monkeypatch)
+            projects.make(name, write, data, LARGE[name])
+        else:
+            with said():
+                projects.make(name, *CASES[name])
+        (tmp_path / "elsewhere").mkdir()
+        monkeypatch.chdir(tmp_path / "elsewhere")
+        sys.modules.pop("project_nets", None)
+        return (tmp_path / name).rename(tmp_path / "new name")
+
+    yield bring
+    sys.modules.pop("project_nets", None)
+
+
+@contextlib.contextmanager
+def said():
+    """Yields a function that returns the warnings so far."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        yield lambda: " ".join(str(each.message) for each in caught)
+
+
+def test_all_data_and_models_have_a_project():
+    texts = " ".join(
+        [*(text for case in CASES.values() for text in case[1:]), *LARGE, *LARGE.values(), *IN_PYTHON]
+    )
+    texts += " Loaders"  # projects need arrays to predict on; tests/data/test_loaders.py moves such a run
+    assert {*rs.data.__all__, *rs.models.__all__} <= set(texts.replace(",", " ").split())
+
+
+def case(release, name):
+    """DenseNet121 takes half a minute, and reads of the data what DenseNet reads."""
+    return pytest.param(release, name, marks=[pytest.mark.exhaustive] * (name == "CIFAR10 deep"))
+
+
+@pytest.mark.parametrize(("release", "name"), [case(*project) for project in PROJECTS], ids=str)
+def test_a_run(moved, release, name, monkeypatch, request):
+    project = moved(release, name)
+    run = project / "runs/run"
+    inputs = dict(np.load(project / "then.npz"))
+    right = inputs.pop("scores")
+    later = inputs.pop("later")
+
+    shutil.copytree(run, project / "runs/longer")
+    how = (
+        {"simulation": in_python(name).replaced(rounds=2)}
+        if name in IN_PYTHON
+        else {"overrides": ["rounds=2"]}
+    )
+    with said() as warned:
+        longer = rs.resume(project / "runs/longer", **how)
+    misread = name in MISREAD.get(release, ())
+    assert ("An earlier release" in warned()) == misread, warned()
+    if not (misread and name == "rotated"):  # it continues on the corrected images
+        np.testing.assert_allclose(longer.x_P, later, atol=0 if release == "today" else 1e-5)
+
+    shutil.rmtree(project / "data", ignore_errors=True)
+    if release == "today" and name != "own network":  # nor are generated data made again
+        monkeypatch.setattr(loading, "read", lambda _: pytest.fail("the data were read"))
+    again = rs.Result.read(project / "runs/longer")
+    np.testing.assert_array_equal(scores(again.model(), inputs), scores(longer.model(), inputs))
+    result = rs.Result.read(run)
+    assert result.table()["round"].tolist() == [1]
+    assert result.plot().axes
+    if (release, name) in NO_SHAPES:
+        with pytest.raises(rs.DataError, match="network=Net"):
+            result.model()
+        with said():  # of frozen layers
+            result = rs.Result.read(run, network=longer.model())
+    np.testing.assert_allclose(scores(result.model(), inputs), right, atol=1e-5, rtol=1e-5)
+    with said():  # of what weights alone lack
+        result.save("net.safetensors")
+    torch.testing.assert_close(load_file("net.safetensors"), result.model().state_dict())
+    assert result.weights().keys() <= load_file("net.safetensors").keys()
+    if projects.PERSONAL in CASES.get(name, ()):
+        torch.testing.assert_close(result.weights("bob"), result.weights(1))
+    if "features" in result.data_notes:
+        pd.testing.assert_frame_equal(again.predict(ROWS), longer.predict(ROWS))
+        ROWS.to_csv("new.csv", index=False)
+        assert call("predict", str(run), "new.csv", "--out", "predicted.csv") == 0
+    exports = (release, name) in EXPORTED or request.config.option.all_cases  # each takes seconds
+    if exports and (release, name) not in NO_SHAPES:
+        result.save("net.pt2")
+        if "input_ids" in inputs:  # a program takes texts of the table's full length
+            inputs = {key: np.pad(x, [(0, 0), (0, 8 - x.shape[1])]) for key, x in inputs.items()}
+        np.testing.assert_allclose(
+            scores(torch.export.load("net.pt2").module(), inputs), right, atol=1e-4, rtol=1e-4
+        )
+        if "features" in result.data_notes or name == "on disk":
+            result.save("folder")
+
+
+@pytest.mark.sample(6)
+@pytest.mark.parametrize(("release", "name"), [each for each in PROJECTS if each[1] in WITH_SEVERAL], ids=str)
+def test_a_study_and_a_sweep(moved, release, name):
+    project = moved(release, name)
+    study = ["compare", str(project / "study.yaml"), "--folder", str(project / "runs/study")]
+    sweep = project / "runs/sweep"
+    runs = {file: file.read_bytes() for file in (project / "runs/study").glob("*/run.json")}
+    trials = [(run.rows, run.seconds) for run in tuning.Sweep.read(sweep).runs]
+    with said() as warned:
+        assert call(*study, "--seeds", "2") == 0
+        more = tuning.Sweep.read(sweep, ["sweep.seeds=2"]).run(resume=True, tell=len)
+    assert {file: file.read_bytes() for file in runs} == runs
+    assert str([(run.rows, run.seconds) for run in more.runs[:2]]) == str(trials)
+    assert [run.status for run in more.runs] == ["finished"] * 4
+    # The first release recorded nothing of its data.
+    assert ("misread" in warned()) == (name in MISREAD.get(release, ()) and release != "d55aaed")
+
+    shutil.rmtree(project / "data")
+    with said():  # that the data cannot be compared
+        assert call(*study, "--ended") == 0
+    read = tuning.Sweep.read(sweep)
+    pd.testing.assert_frame_equal(read.table(), more.table())
+    assert read.figure().axes
+    assert read.best_yaml()

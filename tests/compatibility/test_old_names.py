@@ -1,0 +1,169 @@
+"""What programs of earlier releases import and pass goes on working; new names are told once."""
+
+import importlib
+import itertools
+import json
+import pickle
+import pkgutil
+import re
+import runpy
+import subprocess
+import sys
+import warnings
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import raysim as rs
+from raysim import old_names
+from raysim._clients import regularisers as engine_terms
+from raysim._core import interfaces
+from raysim._core.interfaces import Dataset
+from raysim._core.legacy import module_names
+from raysim._core.user_code.fingerprint import fingerprint
+from raysim.losses import CrossEntropy
+
+SGD = rs.optimizers.SGD(lr=0.1)
+
+
+def in_python(*arguments, **options):
+    done = subprocess.run(
+        [sys.executable, *arguments], capture_output=True, text=True, timeout=120, **options
+    )
+    return done.returncode, done.stdout, done.stderr
+
+
+def test_modules_are_imported_in_every_way_by_their_old_names():
+    for module in ("raysim.core.terms", "raysim.core.cohort"):
+        sys.modules.pop(module, None)
+        with pytest.warns(DeprecationWarning, match=rf"{module} is now raysim\._clients"):
+            importlib.import_module(module)
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")  # once is enough
+        import raysim.core.cohort as cohort
+        from raysim.core import terms
+        from raysim.core.terms import Pull, proximal
+    assert (Pull, proximal) == (engine_terms.Pull, engine_terms.proximal)
+    assert cohort.Cohort.__module__ == "raysim._clients.cohort"
+    assert pickle.loads(b"craysim.core.terms\nPull\n.") is terms.Pull  # as a pickle of that release names it
+
+
+@pytest.mark.parametrize(
+    ("options", "told"),
+    [((), True), (("-W", "ignore"), False), (("-W", "error::DeprecationWarning"), None)],
+)
+def test_a_program_hears_of_it_unless_it_says_otherwise(tmp_path, options, told):
+    (tmp_path / "mine.py").write_text(
+        "from raysim.core.code import Field\nfrom raysim.core.code import Code\n"
+    )
+    code, _, errors = in_python(*options, "-c", "import mine", cwd=tmp_path)
+    assert (code != 0) == (told is None)
+    assert errors.count("raysim._exchange.channel.encoding") == (0 if told is False else 1)
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+@pytest.mark.parametrize("module", ["raysim.plan.check", "raysim.predict.check"])
+def test_a_moved_command_keeps_its_exit_code(module, monkeypatch):
+    ticks, read = itertools.count(), Path.read_text
+    busy = lambda: f"cpu {next(ticks)} 0 0 0 0 0 0 0"
+    monkeypatch.setattr(
+        Path, "read_text", lambda file, **how: busy() if file.name == "stat" else read(file, **how)
+    )
+    monkeypatch.setattr("time.sleep", lambda _: None)
+    monkeypatch.delitem(sys.modules, "raysim._tools.planning.check", raising=False)
+    monkeypatch.delitem(sys.modules, module, raising=False)
+    with pytest.raises(SystemExit, match="2"):
+        runpy.run_module(module, run_name="__main__")
+
+
+def test_attributes_and_arguments_have_their_old_names():
+    class Thing:
+        plan = old_names.Attribute("definition.real")
+
+        @old_names.arguments(plan="definition")
+        def __init__(self, definition):
+            self.definition = definition
+
+    with pytest.warns(DeprecationWarning, match="definition"):
+        thing = Thing(plan=3)
+    with pytest.warns(DeprecationWarning, match=r"Thing\.plan"):
+        assert thing.plan == 3
+    with pytest.warns(DeprecationWarning, match="as_tensor"):
+        assert interfaces.as_tensor(np.ones(2)).sum() == 2
+    with pytest.raises(AttributeError):
+        _ = interfaces.as_tensors
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+def test_what_any_package_of_a_release_exported_is_there():
+    for name in json.loads(Path(__file__).with_name("exports.json").read_text()):
+        assert pkgutil.resolve_name(name) is not ...
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+def test_old_members_do_what_they_did():
+    from raysim.tuning.definition import SweepDefinition
+    from raysim.tuning.papers import Claim, Finding, Results
+
+    found = Finding(Claim("wins", "lead", len, above=0), 2.0, 1.0, 3.0)
+    assert (found.measured, found.refuted) == ("2 (1 to 3)", "at most 0")
+    assert Results(None, [], [found], 0, 0.0).published is False
+    text = "{data: Digits, model: Linear, local: {optimizer: SGD, steps: 1}, sweep: {search: adaptive}}"
+    definition = SweepDefinition.stored(text, ".", ["evaluation.validation=0.1"])
+    assert definition.resolved(definition.block).metric == "val_loss"
+    assert rs.spec.changed(SGD, {"lr": 0.2}).lr == 0.2
+    assert "lr" in rs.spec.known(SGD)
+
+
+def test_arguments_keep_their_places():
+    x, y, attack = np.zeros((3, 2), np.float32), np.zeros(3, np.int64), rs.objectives.Adversarial(radius=0.1)
+    augment, optimum, groups = (lambda x, key: x), np.ones(4), np.arange(3)
+    first = (x, y, x, y, CrossEntropy(), 1, groups)
+    for made in (
+        Dataset(*first, augment, optimum),  # the first release
+        Dataset(*first, augment, optimum=optimum),
+        Dataset(*first, (), augment, optimum),  # the second
+        Dataset(*first, augment=augment, optimum=optimum),
+    ):
+        assert (made.owners, made.augment, made.optimum is optimum) == ((), augment, True)
+    assert Dataset(*first, None, optimum).optimum is optimum
+    assert Dataset(*first, None).owners == ()
+    named = Dataset(*first, ("a", "b", "c"), augment)
+    assert (named.owners, named.augment, named.optimum) == (("a", "b", "c"), augment, None)
+
+    wanted = rs.Local(SGD, steps=3, batch_size=8, objective=attack)
+    assert rs.Local(SGD, 3, None, 8, True, False, attack) == wanted
+    assert rs.Local(SGD, 3, None, 8, True, False, 0, attack) == wanted
+    assert rs.Local(SGD, 3, None, 8, True, False, None) == rs.Local(SGD, steps=3, batch_size=8)
+    with pytest.raises(rs.ConfigError, match="head_steps"):
+        rs.Local(SGD, 3, None, 8, True, False, "1")
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+@pytest.mark.parametrize(
+    ("module", "name"),
+    [
+        ("raysim.core.norms", "norms"),
+        ("raysim.engine.phases", "Phase"),
+        ("raysim.engine.blocks", "cpu_block"),
+        ("raysim.rules.own", "kept"),
+        ("raysim.tuning.ranking", "is_of_clients"),
+    ],
+)
+def test_a_module_in_a_sub_folder_keeps_its_name_for_imports_and_digests(module, name):
+    thing = getattr(importlib.import_module(module), name)
+    assert thing.__module__ != module
+    assert fingerprint(thing).startswith(f"{module}.{name} ")
+
+
+def test_no_two_modules_had_one_name():
+    root = Path(rs.__file__).parents[1]
+    files = [file for folder in ("raysim", "tuning") for file in (root / folder).rglob("*.py")]
+    modules = [
+        ".".join(file.relative_to(root).with_suffix("").parts) for file in files if file.stem != "__init__"
+    ]
+    released = [
+        module_names.name_in_digests(re.sub("^tuning", "raysim.tuning", module)) for module in modules
+    ]
+    assert len(set(released)) == len(modules)

@@ -1,0 +1,186 @@
+"""Runs that earlier releases left half-way: read, drawn, compared, and gone on with to the end that they had there.
+
+``make_runs.py`` says how they were made.
+"""
+
+import io
+import math
+import shutil
+import subprocess
+import sys
+import tarfile
+import warnings
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+import torch
+from safetensors.torch import load_file
+
+import raysim as rs
+from tests.compatibility import make_runs
+from tests.compatibility.old_ends import resumed
+from tests.support.commands import call
+
+HERE = Path(__file__).parent
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13", "875deda4"]
+pytestmark = pytest.mark.filterwarnings(
+    "ignore:.*The run began on other hardware or libraries"
+)  # other CPUs, other builds
+CORRECTED = {
+    ("d55aaed", "sign"): "exactly zero",
+    ("d55aaed", "sign, vote"): "exactly zero",
+    ("d55aaed", "elastic, late clients"): "for the first time",
+    ("0a81547", "kept and asynchronous"): "before they were done",
+    ("0a81547", "tuned and asynchronous"): "optimiser's state",
+    ("0a81547", "budget"): "exceeded its budget",
+    ("0a81547", "aligned and timed"): "knew already",
+    ("0a81547", "exact deadline"): "rounding decided",
+    ("0a81547", "late for the downlink"): "counted twice",
+    ("0a81547", "first signs"): "differ in length",
+    ("0a81547", "scaffold with statistics"): "running statistics",
+}
+"""Runs that end elsewhere, since the release computed something wrong: what the warning says."""
+CORRECTED_SINCE_THIRD = (
+    "asynchronous elastic",
+    "server link",
+    "server link, asynchronous",
+)
+"""Runs that end elsewhere, with a warning, whichever of the first three releases began them."""
+
+
+def names(release):
+    with tarfile.open(HERE / f"runs-{release}.tar.gz") as archive:
+        return sorted({Path(name).parts[0] for name in archive.getnames() if Path(name).parts})
+
+
+RUNS = [(release, name) for release in RELEASES for name in names(release)]
+
+
+@pytest.fixture
+def old(tmp_path):
+    """Brings a run's folder out of its release's archive: ``run`` was killed, ``end`` ended."""
+
+    def bring(release, name):
+        with tarfile.open(HERE / f"runs-{release}.tar.gz") as archive:
+            members = [member for member in archive if Path(member.name).parts[:1] == (name,)]
+            archive.extractall(tmp_path / release, members, filter="data")
+        return tmp_path / release / name
+
+    return bring
+
+
+def write_new_place(folder, file):
+    """Write into experiment.yaml where the data are now, as a user does when they have moved."""
+    path = folder / "experiment.yaml"
+    lines = path.read_text().splitlines()
+    path.write_text("\n".join(f"  path: {file}" if line.startswith("  path: ") else line for line in lines))
+
+
+@pytest.mark.sample(50)
+@pytest.mark.filterwarnings("ignore:.*(this is the global model|no round_is)")
+@pytest.mark.parametrize(("release", "name"), [run for run in RUNS if run[1] != "diverged"], ids=str)
+def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name):
+    folder, mine = old(release, name) / "run", name == "own"
+    given = make_runs.own(make_runs.experiment) if mine else None
+    if name == "augmented":  # its arrays exist in Python only
+        given = dict(make_runs.third())[name]
+    if name.startswith("table"):
+        write_new_place(folder, HERE / "sales.csv")
+    before = rs.Result.read(folder, given)
+    assert before.metrics["round"].tolist() == [0, 2, 4]
+    held = load_file(folder / "checkpoints/000004/server.safetensors")["x_P"]
+    assert len(before.x_P) > len(held) or torch.equal(before.x_P, held)  # some layers stay with clients
+    assert before.model().training is False
+    after, differences, faults = resumed(folder.parent, given)
+    if (release, name) in CORRECTED:
+        assert differences
+        assert any(CORRECTED[release, name] in fault for fault in faults), differences
+    elif name in CORRECTED_SINCE_THIRD and release in RELEASES[:3]:
+        assert differences
+        assert faults, differences
+    elif (
+        name == "sharpness" and release in RELEASES[:3]
+    ):  # the experiment does not show whether a gradient was tiny
+        assert (differences, ["uphill" in fault for fault in faults]) == ({}, [True])
+    else:
+        assert (differences, faults) == ({}, [])
+    again = rs.Result.read(folder, given)
+    assert torch.equal(again.x_P, after.x_P)
+
+
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_a_round_of_async_diloco_keeps_its_meaning(old, release):
+    assert resumed(old(release, "delayed momentum"))[1:] == ({}, [])
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_run_without_a_checkpoint_begins_again(old, release):
+    place = old(release, "feddyn")
+    shutil.rmtree(place / "run" / "checkpoints")
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # that this may be another kind of processor
+        end = rs.resume(place / "run").x_P
+    assert torch.allclose(end, load_file(place / "end.safetensors")["x_P"], atol=1e-4)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_run_that_diverged_is_read(old, release, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    folder = old(release, "diverged") / "end"
+    result = rs.Result.read(folder)
+    assert result.status == "diverged"
+    assert math.isnan(result.metrics["loss"].iloc[-1])
+    assert call("plot", str(folder)) == 0
+    with pytest.raises(rs.ConfigError, match="diverged"):
+        rs.resume(folder)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_finished_run_is_drawn_compared_and_goes_on_to_more_rounds(old, release, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    runs = [str(old(release, "averaging") / "end"), str(old(release, "scaffold") / "run")]
+    assert call("plot", runs[0], "--out", "a.png") == 0
+    assert call("compare", *runs) == 0
+    assert call("run", f"{runs[0]}/experiment.yaml", "--folder", "again", "--quiet") == 0
+    assert torch.allclose(rs.Result.read("again").x_P, rs.Result.read(runs[0]).x_P, atol=1e-4)
+    assert call("resume", runs[0], "rounds=10", "--quiet") == 0
+    assert rs.Result.read(runs[0]).totals["round"] == 10
+
+
+def test_a_run_on_a_table_predicts_new_rows(old):
+    """The archived notes say how to encode them; the network is linear."""
+    result = rs.Result.read(old("0a81547", "table") / "run")
+    frame, (price, weekday) = pd.read_csv(HERE / "sales.csv"), result.data_notes["features"]
+    days = [frame["weekday"] == day for day in weekday["categories"]]
+    x = np.column_stack([(frame["price"] - price["mean"]) / price["std"], *days])
+    weight, bias = result.weights().values()
+    best = (x @ weight.numpy().T + bias.numpy()).argmax(1)
+    assert result.predict(frame)["predicted sold"].tolist() == best.tolist()
+
+
+@pytest.mark.parametrize("name", ["table", "table of numbers"])
+def test_a_run_on_a_table_predicts_and_saves_what_its_release_predicted(old, name, tmp_path):
+    place = old("2910da0", name)
+    write_new_place(place / "run", HERE / "sales.csv")
+    result, then = rs.Result.read(place / "run"), pd.read_csv(place / "predicted.csv")
+    result.predict(HERE / "sales.csv").to_csv(tmp_path / "now.csv", index=False)
+    pd.testing.assert_frame_equal(pd.read_csv(tmp_path / "now.csv"), then, rtol=1e-4)
+    pytest.importorskip("onnxruntime")
+    result.save(tmp_path / "model")
+    command = [sys.executable, tmp_path / "model/predict.py", HERE / "sales.csv"]
+    printed = subprocess.run(command, capture_output=True, check=True, timeout=120).stdout
+    pd.testing.assert_frame_equal(pd.read_csv(io.BytesIO(printed)), then, rtol=1e-4)
+
+
+@pytest.mark.filterwarnings("ignore:.*exceeded its budget")
+@pytest.mark.parametrize("release", RELEASES[:3])
+def test_a_run_that_counted_no_examples_gets_no_total_of_them(old, release):
+    folder = old(release, "feddyn") / "run"
+    limited = rs.Result.read(folder).simulation.replaced(stop=(rs.Stop(examples_seen=1e9),))
+    with pytest.raises(rs.ConfigError, match="did not count them"):
+        rs.resume(folder, limited)
+    result = rs.resume(folder)
+    assert result.status == "finished"
+    assert "examples_seen" not in {*result.metrics, *result.totals, *rs.Result.read(folder).totals}

@@ -1,0 +1,56 @@
+"""The share of audits in runs of about ten seconds: ``python -m tests.coordinator.audit.cost``, on an idle machine."""
+
+import time
+from dataclasses import replace
+from unittest import mock
+
+import raysim as rs
+from raysim._coordinator.audit.schedule import Auditor
+from raysim._tools.bench.workloads import WORKLOADS, simulation
+from tuning.benchmarks.sweep_bench import EXPERIMENT, OVER
+
+
+def workload(name, rounds, form="auto"):
+    return simulation(replace(WORKLOADS[name], rounds=rounds), 0, form, None, 0)
+
+
+def report(name, run):
+    """Print the seconds of a run, and the share of all that its auditor does."""
+    check, seconds = Auditor.check, []
+
+    def timed(*arguments, **options):
+        begin = time.perf_counter()
+        check(*arguments, **options)
+        seconds.append(time.perf_counter() - begin)
+
+    Auditor.check = timed
+    begin = time.perf_counter()
+    run()
+    total = time.perf_counter() - begin
+    Auditor.check = check
+    print(f"{name}: {total:.1f} s, audits {sum(seconds):.3f} s, {sum(seconds) / total:.2%}")
+
+
+def main():
+    with mock.patch.object(
+        Auditor, "check"
+    ):  # loads the compiled loops, which the first audit would do for the run
+        workload("mlp", 1).run(None)
+    for name, rounds in (("mlp", 500), ("cnn", 48)):
+        sim = workload(name, rounds)
+        report(name, lambda sim=sim: sim.run(None))
+    swept = workload("mlp", 60).replaced(EXPERIMENT)
+    report("sweep", lambda: rs.tuning.sweep(swept, OVER, folder=None))
+    for name, rounds in (("mlp", 20), ("cnn", 4)):
+        seconds = {
+            form: workload(name, rounds, form).run(None).metrics["seconds"].iloc[-1]
+            for form in ("auto", "loop", "own")
+        }
+        print(
+            f"{name}, seconds of {rounds} rounds:",
+            {form: round(float(each), 2) for form, each in seconds.items()},
+        )
+
+
+if __name__ == "__main__":
+    main()

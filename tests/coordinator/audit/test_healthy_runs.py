@@ -1,0 +1,73 @@
+"""An audit of a healthy run raises no alarm, which would be a warning, and changes no bit."""
+
+from dataclasses import replace
+
+import pytest
+import torch
+from torch import nn
+
+import raysim as rs
+from raysim._coordinator.audit.schedule import Auditor
+from raysim._tools.bench.random_networks import draw_workload
+from raysim._tools.bench.workloads import simulation
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*a batch of one example", "ignore:.*clients train in a loop")
+
+
+def drawn_run(seed, form, rounds, **changes):
+    """A drawn network, with a short last batch."""
+    workload = draw_workload(seed, small=True, graph=seed % 3 == 1, unusual=seed % 6 == 2)
+    workload = replace(workload, per_client=workload.per_client + seed % 4, rounds=rounds)
+    if form == "fused" and seed % 6 == 2:
+        form = "loop"
+    return simulation(workload, 0, form, None, 0).replaced(**changes)
+
+
+@pytest.fixture(autouse=True)
+def all_audits(monkeypatch):
+    monkeypatch.setattr("raysim._coordinator.audit.schedule.FREE", 1e18)
+
+
+@pytest.mark.sample(6)
+@pytest.mark.parametrize("seed", range(200))
+def test_drawn_networks(seed):
+    assert (
+        drawn_run(seed, ("fused", "stacked", "fused", "loop", "auto")[seed % 5], 4).run(None).status
+        == "finished"
+    )
+
+
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("seed", range(200, 230))
+def test_long_runs_in_which_the_loss_vanishes(seed):
+    assert drawn_run(seed, "fused", 1024).run(None).status in ("finished", "diverged")
+
+
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("form", ["fused", "stacked", "loop"])
+@pytest.mark.parametrize("seed", range(12))
+def test_no_bit_changes(seed, form, monkeypatch):
+    sim = drawn_run(seed, form, 5, evaluation=rs.Evaluation(test=0.2))
+    before = torch.get_rng_state()
+    audited = sim.run(None)
+    assert torch.equal(before, torch.get_rng_state())
+    monkeypatch.setattr(Auditor, "check", lambda *_, **__: None)
+    without = sim.run(None)
+    assert torch.equal(audited.x_P, without.x_P)
+    assert audited.metrics.drop(columns="seconds").equals(without.metrics.drop(columns="seconds"))
+
+
+def test_a_running_mean_that_is_zero_in_theory():
+    """Plain pictures, as many light as dark ones."""
+    x = torch.linspace(-30, 30, 12).view(-1, 1, 1, 1).expand(-1, 3, 32, 32).contiguous()
+    y = torch.arange(12) % 2
+    first = lambda: (nn.Conv2d(3, 64, 7, padding=3, bias=False), nn.BatchNorm2d(64), nn.MaxPool2d(32))
+    sim = rs.Simulation(
+        data=rs.data.Arrays(x, y, x, y),
+        partition=rs.partitions.IID(1),
+        model=lambda: nn.Sequential(*first(), nn.Flatten(), nn.Linear(64, 2)),
+        local=rs.Local(rs.optimizers.SGD(0.01), epochs=1, batch_size=16),
+        execution=rs.Execution("loop"),
+        rounds=1,
+    )
+    assert sim.run(None).status == "finished"

@@ -1,0 +1,105 @@
+"""One count of memory lies behind a run, the doctor, plans and the stacks of sweeps."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+from raysim.tuning.vectorised.merge_hyperparameters import NotStackable
+from raysim.tuning.vectorised.run_together import TRIAL_MODELS, Population
+from torch import nn
+
+import raysim as rs
+from raysim._coordinator.preparation import memory_sizes
+from raysim._coordinator.preparation.memory_sizes import ByteSizes
+from raysim._coordinator.preparation.peak_memory import footprint
+from raysim._coordinator.prepare import prepare
+from raysim._tools.doctor.experiment import need
+from raysim._tools.planning.machines import ClusterSpec, Machine
+from raysim._tools.planning.measuring import calibrate
+from raysim._tools.planning.predicting import predict_run
+from tests.support.experiments import digits
+
+MODEL = 4 * (64 * 16 + 16 + 16 * 10 + 10)
+PADDING = -MODEL % 64  # a measured row fills whole cache lines
+DATA = 1797 * (4 * 64 + 8)
+CLIENTS = 30
+BLOCK = 3
+LOCAL = rs.Local(rs.optimizers.SGD(lr=0.1, momentum=0.9), steps=1, batch_size=8)
+SIM = digits(local=LOCAL, cohort=None, rounds=1, execution=rs.Execution(form="stacked", block=BLOCK))
+GPU = ClusterSpec(Machine("worker", cpus=4, gpus=1, gbits=8.0, memory_gb=16, gpu_memory_gb=16), None, 1)
+
+
+def measured(sim):
+    return calibrate(sim, ray=False, rounds=1, seconds=0)
+
+
+def estimates(sim):
+    """Bytes by a run, the doctor and a plan."""
+    run = footprint(prepare(sim), 0).counted
+    plan = predict_run(sim, measured(sim), GPU).memory.gpu_bytes
+    return np.array([run, need(sim).work, plan])
+
+
+def with_frozen_layer():
+    return nn.Sequential(nn.Flatten(), nn.Linear(64, 16).requires_grad_(False), nn.Linear(16, 10))
+
+
+def test_all_four_count_the_same_sizes(monkeypatch):
+    counted = []
+
+    def record(**fields):
+        counted.append(ByteSizes(**fields))
+        return counted[-1]
+
+    monkeypatch.setattr(memory_sizes, "ByteSizes", record)
+    sim = SIM.replaced(
+        local=replace(LOCAL, keep_state=True, accumulate=2),
+        rule=rs.rules.Averaging(server=rs.optimizers.SGD(lr=1.0, momentum=0.5)),
+        uplink=(rs.compressors.Feedback(rs.compressors.TopK(fraction=0.1)),),
+    )
+    expected = ByteSizes(
+        model=MODEL,
+        training_client=3 * MODEL,
+        kept_client=MODEL,
+        maybe_kept=MODEL,
+        server=2 * MODEL,
+        server_step=4 * MODEL,
+        data=DATA,
+    )
+    for command in (lambda s: footprint(prepare(s), 0), need, measured, lambda s: Population([s, s]).run()):
+        counted.clear()
+        command(sim)
+        assert set(counted) == {expected}
+    assert measured(sim).sizes(CLIENTS) == replace(expected, kept_client=2 * (MODEL + PADDING), maybe_kept=0)
+
+
+@pytest.mark.parametrize(
+    ("change", "rows"), [({"accumulate": 2}, BLOCK), ({"keep_state": True}, CLIENTS - BLOCK)]
+)
+def test_estimates_grow_by_the_same_rows(change, rows):
+    grown = estimates(SIM.replaced(local=replace(LOCAL, **change))) - estimates(SIM)
+    assert grown == pytest.approx(rows * MODEL, abs=CLIENTS * PADDING)
+
+
+def test_a_stack_has_room_for_the_state_of_its_largest_trial():
+    largest = SIM.replaced({"local.keep_state": True})
+    trials = [largest.replaced({"local.optimizer.momentum": 0.0}), largest]
+    needed = 2 * (CLIENTS + TRIAL_MODELS) * MODEL
+    assert len(Population(trials, memory=needed).run()) == 2
+    with pytest.raises(NotStackable, match="two of them"):
+        Population(trials, memory=needed - 1).run()
+
+
+def test_frozen_layers_are_no_part_of_a_row():
+    found = prepare(SIM.replaced(model=with_frozen_layer)).sizes
+    assert found.frozen == 4 * (64 * 16 + 16)
+    assert found.model == MODEL - found.frozen
+
+
+def test_data_on_disk_is_not_memory(tmp_path):
+    np.save(tmp_path / "x.npy", np.random.default_rng(0).random((300, 500), np.float32))
+    x = np.load(tmp_path / "x.npy", mmap_mode="r")
+    y = np.arange(300) % 3
+    sim = SIM.replaced(data=rs.data.Arrays(x, y, x, y), partition=rs.partitions.IID(clients=CLIENTS))
+    assert prepare(sim).sizes.data == need(sim).data == 2 * y.nbytes
+    assert measured(sim).sizes(CLIENTS).data < x.nbytes / 50  # labels, and the order of the examples

@@ -1,0 +1,100 @@
+"""Runs that read their data from files: the bits of data in memory, also with actors and after a kill -9."""
+
+import os
+import platform
+import re
+import signal
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+
+import numpy as np
+import pytest
+
+import raysim as rs
+from raysim._clients.datasets.file_array import in_file
+from raysim._clients.datasets.row_file import SamePath
+from raysim._core.interfaces import DataError
+from tests.coordinator.client_actors import KEPT, conducted, on
+from tests.support.experiments import same
+
+X = np.random.default_rng(0).standard_normal((900, 12), np.float32)
+Y = (X @ np.random.default_rng(1).standard_normal((12, 3))).argmax(1)
+
+
+def experiment(data, **changes):
+    fields = {
+        "data": data,
+        "partition": rs.partitions.Dirichlet(clients=12, alpha=0.5),
+        "model": rs.models.MLP(hidden=(8,)),
+        "local": KEPT,
+        "cohort": 8,
+        "rounds": 4,
+        "execution": rs.Execution(block=2),
+    }
+    return rs.Simulation(**(fields | changes))
+
+
+@pytest.fixture
+def files(tmp_path):
+    """The data as files, and as an experiment names them."""
+    np.save(tmp_path / "x.npy", X)
+    np.save(tmp_path / "y.npy", Y)
+    x, y = tmp_path / "x.npy", tmp_path / "y.npy"
+    return rs.data.OnDisk(x_train=x, y_train=y, x_test=x, y_test=y)
+
+
+@pytest.mark.slow
+def test_killed_and_resumed_runs_end_in_the_bits_of_data_in_memory(tmp_path, files):
+    sim = experiment(files, rounds=40, checkpoint_every=3)
+    (tmp_path / "experiment.yaml").write_text(sim.to_yaml())
+    run = "import sys, raysim as rs; rs.Simulation.from_yaml(open(sys.argv[1]).read()).run(sys.argv[2])"
+    folder = tmp_path / "run"
+    with subprocess.Popen(
+        [sys.executable, "-c", run, str(tmp_path / "experiment.yaml"), str(folder)]
+    ) as process:
+        metrics, until = folder / "metrics.jsonl", time.monotonic() + 120
+        while time.monotonic() < until and not (metrics.exists() and metrics.read_text().count("\n") > 7):
+            time.sleep(0.01)
+        os.kill(process.pid, signal.SIGKILL)
+    assert process.returncode == -signal.SIGKILL
+    in_memory = experiment(rs.data.Arrays(X, Y, X, Y), rounds=40)
+    assert same(in_memory.run(None), rs.resume(folder))
+
+
+def test_a_run_does_not_go_on_with_other_numbers_in_the_file(tmp_path, files):
+    experiment(files).run(tmp_path / "run")
+    other = X.copy()
+    other[77, 3] += 1
+    np.save(tmp_path / "x.npy", other)
+    with pytest.raises(rs.ConfigError, match=r"other data \(x_train\)"):
+        rs.resume(tmp_path / "run", experiment(files, rounds=5))
+
+
+@pytest.mark.slow
+@pytest.mark.ray
+def test_actors_open_the_files_themselves(ray_session, tmp_path, files):
+    sim = experiment(files, placement=on(1))
+    assert same(experiment(rs.data.Arrays(X, Y, X, Y)).run(None), conducted(sim))
+
+
+@dataclass(frozen=True)
+class SeenBy(SamePath):
+    """A file that only one process sees."""
+
+    pid: int
+
+    def __call__(self):
+        path = super().__call__()
+        return path if os.getpid() == self.pid else path.with_name("gone.npy")
+
+
+@pytest.mark.slow
+@pytest.mark.ray
+def test_an_actor_that_does_not_see_the_file_says_where(ray_session, tmp_path):
+    np.save(tmp_path / "x.npy", X)
+    place = SeenBy(str(tmp_path / "x.npy"), os.getpid())
+    x = in_file(np.load(tmp_path / "x.npy", mmap_mode="r"), place)
+    with pytest.raises(DataError, match=re.escape(f"No file at {tmp_path}/gone.npy on {platform.node()}")):
+        conducted(experiment(rs.data.Arrays(x, Y, x, Y), placement=on(1)))

@@ -1,0 +1,53 @@
+"""torchvision comes in late, beside any build of torch, and is left alone where its plain import works."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import torch
+
+ROOT = Path(__file__).parents[2]
+
+
+def python(code, check=True):
+    command = [sys.executable, "-W", "error::UserWarning", "-c", code]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=280)
+    assert done.returncode == 0 or not check, done.stderr[-3000:]
+    return done
+
+
+@pytest.mark.slow
+def test_it_is_repaired_only_where_the_plain_import_fails():
+    """``.ci/run`` has an environment of each kind."""
+    fails = python("import torchvision", check=False).returncode != 0
+    code = """
+import sys, raysim.data, raysim.models, torch
+from raysim import vision
+assert "torchvision" not in sys.modules
+assert vision.datasets().MNIST and vision.transforms().ColorJitter
+from torchvision.models import resnet18
+assert resnet18(num_classes=10).eval()(torch.zeros(2, 3, 32, 32)).shape == (2, 10)
+print(bool(vision.LIBRARIES))
+"""
+    assert python(code).stdout.strip() == str(fails)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(torch.__version__.endswith("+cpu"), reason="README's command installs torch from PyPI")
+def test_plain_imports_work_in_the_environment_of_the_readme():
+    python("import torchvision; from transformers import GPT2LMHeadModel, ViTModel")
+
+
+@pytest.mark.sample(2, of="same bits on actors")
+@pytest.mark.slow
+def test_a_resnet_comes_back_from_actors():
+    """This process first imports torchvision when it unpickles the result."""
+    code = """
+import raysim as rs
+from tests.support.experiments import digits
+local = rs.Local(rs.optimizers.SGD(lr=0.01), steps=1, batch_size=2)
+sim = digits(model=rs.models.ResNet(depth=20, groups=8), local=local, rounds=1, cohort=2, placement=rs.Placement(1))
+print(sim.run(None).model().training)
+"""
+    assert python(code).stdout.strip() == "False"

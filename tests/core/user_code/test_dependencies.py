@@ -1,0 +1,300 @@
+"""Whatever the user's code depends on, a result is that of plain Python, or the run is refused.
+
+The ways of ``dependencies.py`` are crossed with reuse, resuming, local workers and actors.
+"""
+
+import functools
+import importlib
+import os
+import re
+import shutil
+import sys
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from torch import nn
+
+import raysim as rs
+from raysim._clients.hardware import threads
+from raysim._core.user_code.code_record import record_of
+from raysim._core.user_code.import_paths import remember_imports
+from raysim._core.user_code.record_comparison import describe_changes, same_prints, without_uses
+from raysim._jobs import hardware_choice, local_capacity
+from tests.core.user_code.dependencies import WAYS, change, changes, load, package_of, set_value, write
+from tests.support.experiments import arrays
+
+CHANGES = list(changes())
+SOME = ("dotted_constant", "late_name", "getattr", "environ")
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")
+    for name in WAYS:
+        variable = f"{package_of(name).upper()}_RATE"
+        monkeypatch.setenv(variable, "")  # so that it is removed again afterwards
+        monkeypatch.delenv(variable)
+    forget = remember_imports()
+    yield
+    forget()
+
+
+def experiment(train, **changes):
+    fields = {"data": arrays(40), "partition": rs.partitions.IID(2), "model": rs.models.Linear(), "rounds": 1}
+    local = rs.Local(train=train, batch_size=64) if train else rs.Local(rs.optimizers.SGD(0.1), steps=1)
+    return rs.Simulation(local=local, **fields | changes)
+
+
+def first_version(name):
+    write(name)
+    return load(name)
+
+
+def test_the_record_names_every_change():
+    for name, means in CHANGES:
+        module = first_version(name)
+        before = record_of(module.train)
+        assert module.value() == 1, name
+        assert record_of(module.train) == before == record_of(load(name).train), name
+        module = change(name, means)
+        after = record_of(module.train)
+        assert module.value() == 2, name
+        assert WAYS[name].named in describe_changes(before, after), (name, means)
+        assert not same_prints(before, after), (name, means)
+        os.environ.pop(f"{package_of(name).upper()}_RATE", None)
+
+
+@pytest.mark.sample(6)
+@pytest.mark.parametrize(("name", "means"), CHANGES)
+def test_changed_code_is_neither_resumed_nor_reused(name, means):
+    def sweep(sim):
+        found = rs.tuning.sweep(sim, {"local.train.lr": [0.1]}, folder="sweep", resume=is_again, concurrent=1)
+        return found.curves()
+
+    def run(sim):
+        return (rs.resume("run", sim.replaced(rounds=2)) if is_again else sim.run("run")).metrics
+
+    def study(sim):
+        return rs.Study("study", {"mine": sim}, seeds=1).run().curves()
+
+    is_again = False
+    for job in (run, sweep, study):
+        assert job(experiment(first_version(name).train))["train_value"].iloc[-1] == 1
+    is_again = True
+    changed = experiment(change(name, means).train)
+    for job in (run, sweep, study):
+        with pytest.raises(rs.ConfigError, match=f"{WAYS[name].named}.*RAYSIM_ACCEPT="):
+            job(changed)
+
+
+HARMLESS = {
+    "a comment": lambda file, text: f"# Notes.\n{text}  # more",
+    "blank lines": lambda file, text: text.replace("\n", "\n\n"),
+    "spaces": lambda file, text: text.replace(" = ", "   =   "),
+    "other quotes": lambda file, text: text.replace("'", '"'),
+    "a docstring of the module": lambda file, text: f'"""About it."""\n{text}',
+    "an unused import": lambda file, text: f"import json\n{text}",
+    "a plot at the end": lambda file, text: (
+        f"{text}\ndef plot():\n    import matplotlib" if file == "way" else text
+    ),
+    "an unused variable": lambda file, text: f"{text}\nTITLE = 'new'" if file == "way" else text,
+    "a type annotation": lambda file, text: text.replace("def value():", "def value() -> float:"),
+    "a main block": lambda file, text: f"{text}\nif __name__ == '__main__':\n    print(1)",
+}
+COUNT_IN_WHOLE = {"getattr", "vars", "dict_of_module", "globals", "eval", "module_getattr", "sys_modules"}
+COUNT_IN_WHOLE |= {"import_module", "module_in_list", "module_as_default"}
+BY_SOURCE = {"joined_import", "computed_import"}
+
+
+@pytest.mark.parametrize("edit", HARMLESS)
+def test_a_harmless_edit_changes_no_record(edit):
+    """Where a whole module or its source counts, a new statement in it is a change: it might be read."""
+    is_layout = edit in list(HARMLESS)[:4]
+    names = (
+        WAYS.keys() - (set() if is_layout else BY_SOURCE) - (COUNT_IN_WHOLE if "import" in edit else set())
+    )
+    for name in sorted(names):
+        before = record_of(first_version(name).train)
+        write(name, edit=HARMLESS[edit])
+        assert record_of(load(name).train) == before, name
+
+
+def test_a_requeued_and_moved_job_resumes(monkeypatch, tmp_path):
+    def on_node(node, folder):
+        for name in (
+            "SLURMD_NODENAME",
+            "SLURM_JOB_ID",
+            "SLURM_RESTART_COUNT",
+            "HOSTNAME",
+            "AWS_SESSION_TOKEN",
+        ):
+            monkeypatch.setenv(name, node)
+        monkeypatch.syspath_prepend(folder)
+        return experiment(load("getattr").train, rounds=int(node[-1]))
+
+    of_machine = (
+        "\nimport os, pathlib\nHERE = pathlib.Path(__file__).parent\nNODE = os.environ['SLURMD_NODENAME']\n"
+        "def where():\n    return [os.getenv(n) for n in ('SLURM_RESTART_COUNT', 'HOSTNAME', 'AWS_SESSION_TOKEN')]"
+    )
+    write("getattr", edit=lambda file, text: text + of_machine if file == "helpers" else text)
+    on_node("node1", tmp_path).run("run")
+    shutil.copytree("way_getattr", "moved/way_getattr")
+    assert rs.resume("run", on_node("node2", tmp_path / "moved")).metrics["round"].iloc[-1] == 2
+
+
+@pytest.mark.parametrize("name", SOME)
+def test_the_advice_of_a_refusal_accepts_that_change_alone(name, monkeypatch):
+    sweep = functools.partial(rs.tuning.sweep, over={"local.train.lr": [0.1]}, folder="sweep", concurrent=1)
+    first = experiment(first_version(name).train)
+    first.run("run")
+    sweep(first)
+    changed = experiment(change(name, "set" if WAYS[name].setter else "edit").train)
+    with pytest.raises(rs.ConfigError) as refusal:
+        rs.resume("run", changed.replaced(rounds=2))
+    monkeypatch.setenv(*re.search(r"(RAYSIM_ACCEPT)=([\w.,]+)", str(refusal.value)).groups())
+    assert list(rs.resume("run", changed.replaced(rounds=2)).metrics["train_value"].dropna()) == [1, 2]
+    assert sweep(changed, resume=True).curves()["train_value"].iloc[-1] == 1
+    write(name, edit=lambda file, text: text.replace("lr * float", "2 * lr * float"))
+    with pytest.raises(rs.ConfigError, match=r"way\.train in way_\w+/way\.py"):
+        rs.resume("run", experiment(load(name).train, rounds=3))
+
+
+def test_values_of_the_environment_are_not_stored_and_not_needed_for_reading(monkeypatch):
+    monkeypatch.setenv("WAY_ENVIRON_RATE", "0.00390625e3")
+    sim = experiment(first_version("environ").train)
+    sim.run("run")
+    assert not any(b"0.00390625e3" in file.read_bytes() for file in Path("run").rglob("*") if file.is_file())
+    monkeypatch.delenv("WAY_ENVIRON_RATE")
+    assert rs.Result.read("run", simulation=sim).simulation is not None
+
+
+def test_what_a_network_reads_only_in_training_counts():
+    settings = {"dropout": 0.1}
+
+    class Network(nn.Linear):
+        def forward(self, x):
+            return super().forward(nn.functional.dropout(x, settings["dropout"], self.training))
+
+    sim = experiment(None, model=Network(5, 3))
+    sim.run("run")
+    rs.resume("run", sim.replaced(rounds=2))
+    settings["dropout"] = 0.5
+    with pytest.raises(rs.ConfigError, match="the code of model"):
+        rs.resume("run", sim.replaced(rounds=3))
+
+
+def test_flags_count_if_the_code_parses_them(monkeypatch):
+    def parsing():
+        return sys.argv[1:]
+
+    before = record_of(parsing), record_of(experiment)
+    monkeypatch.setattr(sys, "argv", [*sys.argv, "--decay=1"])
+    assert "sys.argv" in describe_changes(before[0], record_of(parsing))
+    assert record_of(experiment) == before[1]
+
+
+def test_a_record_of_an_earlier_release_still_fits():
+    record = record_of(first_version("dotted_function").train)
+    assert without_uses(record) != record
+    assert same_prints(without_uses(record), record)
+
+
+# ---- other processes ----
+
+ALL = """
+import os, time
+{imports}
+
+class Mode: pass
+FAST, UNSET, TABLE = Mode(), object(), {{"a": Mode()}}
+BATCH_PER_GPU = 8
+
+def train(model, loader, mode=None, unset=None, entry=None, lr=0.1):
+    next(model.parameters()).data.add_(lr)
+    is_same = mode is FAST and unset is UNSET and entry is TABLE["a"]
+    return {{"process": os.getpid(), "is_same": float(is_same), {values}}}
+"""
+
+
+def all_ways():
+    """Return an experiment that reads all ways, and the values that plain Python gives. The program has set some."""
+    for name, way in WAYS.items():
+        first_version(name)
+        if way.setter:
+            set_value(name, 2.0)
+    imports = "\n".join(f"import {package_of(name)}.way" for name in WAYS)
+    values = ", ".join(f"{name!r}: float({package_of(name)}.way.value())" for name in WAYS)
+    Path("all_ways.py").write_text(ALL.format(imports=imports, values=values))
+    module = importlib.import_module("all_ways")
+    train = functools.partial(module.train, mode=module.FAST, unset=module.UNSET, entry=module.TABLE["a"])
+    expected = {f"train_{name}": 2.0 if way.setter else 1.0 for name, way in WAYS.items()}
+    return experiment(train, rounds=2), expected | {"train_is_same": 1.0}
+
+
+def edit_all(*_):
+    for name in WAYS:
+        write(name, 3.0)
+
+
+@pytest.mark.slow
+def test_local_workers_see_what_the_program_saw_when_the_job_began(monkeypatch, earlier_patches_ignored):
+    monkeypatch.setattr(local_capacity, "WORTH", 0)
+    for module in (hardware_choice, threads):  # a function would count as a patch, and keep the job here
+        monkeypatch.setattr(module, "usable_cores", mock.Mock(return_value=2))
+    for name in (
+        "globals",
+        "cache",
+        "computed_import",
+    ):  # with these, a job stays or begins in the program's process
+        monkeypatch.delitem(WAYS, name)
+    sim, expected = all_ways()
+    lines = []
+    tell = lambda line: (lines.append(line), edit_all())
+    found = rs.tuning.sweep(sim, {"local.train.lr": [0.1, 0.2]}, folder=None, concurrent=2, tell=tell)
+    for _, row in found.curves().query("round == 2").iterrows():
+        assert round(row["train_process"]) != os.getpid(), "\n".join(lines)
+        assert row[list(expected)].to_dict() == expected
+
+
+@pytest.mark.ray
+@pytest.mark.slow
+@pytest.mark.usefixtures("ray_session")
+def test_actors_see_what_the_program_saw_when_the_run_began():
+    sim, expected = all_ways()
+
+    def change_during_the_run(event):
+        edit_all()
+        set_value("dotted_constant", 3.0)
+
+    with pytest.warns(rs.ReproducibilityWarning, match=r"way_dotted_constant\.helpers\.RATE changed during"):
+        found = sim.replaced(placement=rs.Placement(actors=1)).run(None, on_event=change_during_the_run)
+    assert found.metrics.iloc[-1][list(expected)].to_dict() == expected
+
+
+@pytest.mark.ray
+@pytest.mark.slow
+@pytest.mark.usefixtures("ray_session")
+def test_an_actor_has_the_variables_that_a_script_reads_by_name():
+    script = {"__name__": "__main__", "RATE": 2.0}
+    exec(
+        "def train(model, loader):\n    next(model.parameters()).data.add_(1)\n"
+        "    return {'value': globals().get('rate'.upper(), 0)}",
+        script,
+    )
+    found = experiment(script["train"], placement=rs.Placement(actors=1)).run(None)
+    assert found.metrics["train_value"].iloc[-1] == 2
+
+
+def test_a_change_during_a_run_in_this_process_shows_at_once():
+    sim, expected = all_ways()
+
+    def change_after_a_round(event):
+        for name in (name for name, way in WAYS.items() if way.setter and getattr(event, "round", 0) == 1):
+            set_value(name, 3.0)
+
+    row = sim.run(None, on_event=change_after_a_round).metrics.iloc[-1]
+    assert row[list(expected)].to_dict() == {name: 3.0 if was == 2 else was for name, was in expected.items()}

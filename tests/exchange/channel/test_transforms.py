@@ -1,0 +1,75 @@
+"""Laws over every attack, privacy mechanism and compressor in an experiment: nothing depends on where it ran."""
+
+import pytest
+
+import raysim as rs
+from raysim._exchange.channel.transforms import Attack, Compressor, Privacy
+from raysim._experiment import config
+from tests.rules.test_invariants import FEW
+from tests.support import invariants
+from tests.support.experiments import same
+
+EXAMPLES = {
+    name: config.examples(cls)[: 2 if kind is Compressor else None]
+    for kind in (Attack, Privacy, Compressor)
+    for name, cls in config.classes(kind).items()
+}
+TRANSFORMS = [
+    pytest.param(t, id=f"{name}-{i}") for name, many in EXAMPLES.items() for i, t in enumerate(many)
+]
+KINDS = ("Mimic", "InnerProduct", "AdaptiveClip", "GaussianMechanism", "Feedback", "PowerSGD")
+"""One for each way in which a transform receives shared values or keeps memory."""
+LOCAL = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)
+
+
+def experiment(*uplink, rule=None, **changes):
+    """Unlike clients, five of thirteen a round; with uniform weights, as privacy wants them."""
+    rule = rule or rs.rules.Averaging(weighting="uniform")
+    return invariants.ragged(rule, LOCAL, uplink=uplink, **({"data": FEW} | changes))
+
+
+@pytest.mark.parametrize("transform", TRANSFORMS)
+def test_same_bits_for_any_number_of_hosts_and_interruptions(transform, tmp_path):
+    invariants.assert_same_everywhere(experiment(transform), tmp_path)
+
+
+def test_a_resumed_run_continues_the_state_of_all_transforms(tmp_path):
+    """At the server: clipping norm, copies for the downlink, optimiser. At the clients: errors of the compressor."""
+    sim = experiment(
+        rs.privacy.AdaptiveClip(initial=1.0),
+        rs.compressors.Feedback(rs.compressors.TopK(fraction=0.1)),
+        rule=rs.rules.Averaging(server=rs.optimizers.SGD(lr=0.5, momentum=0.9)),
+        downlink=rs.compressors.TopK(fraction=0.1),
+    )
+    sim.replaced(rounds=2).run(tmp_path / "run")
+    assert same(sim.run(None), rs.resume(tmp_path / "run", sim))
+
+
+@pytest.mark.parametrize("name", KINDS)
+def test_two_messages_in_a_round_do_not_meet(name):
+    """SCAFFOLD sends an update and a control variate. Both are transformed, each with its own memory."""
+    result = experiment(EXAMPLES[name][0], rule=rs.rules.Scaffold(option="I"), rounds=2).run(None)
+    assert result.x_P.isfinite().all()
+    last = result.metrics.iloc[-1]
+    assert 0 < last["bits_up"] <= 2 * 5 * 2 * (32 * len(result.x_P) + 600)
+
+
+def test_yaml_keeps_every_transform():
+    for many in EXAMPLES.values():
+        for transform in many:
+            sim = experiment(transform, data=rs.data.Digits())
+            assert rs.Simulation.from_yaml(sim.to_yaml()) == sim
+
+
+DIFFERENCES = [t for t in TRANSFORMS if isinstance(t.values[0], Compressor) and not t.values[0].remembers]
+
+
+@pytest.mark.filterwarnings("ignore:.*may diverge:UserWarning")  # for which three rounds are too few
+@pytest.mark.parametrize("transform", DIFFERENCES)
+def test_every_compressor_serves_the_downlink(transform):
+    """Clients' copies follow the server's model; the first message is the model itself."""
+    result = invariants.ragged(rs.rules.Averaging(), LOCAL, downlink=transform, data=FEW, rounds=3).run(None)
+    assert result.x_P.isfinite().all()
+    first, second = result.metrics["bits_down"].iloc[1:3]
+    assert first == 13 * 32 * len(result.x_P)
+    assert 0 < second - first <= 13 * (32 * len(result.x_P) + 600)

@@ -1,0 +1,26 @@
+"""A small experiment, and a study of two step sizes with two seeds."""
+
+from raysim._jobs.study.pairwise_tests import PairwiseTests
+from raysim._jobs.study.run_outcomes import read_samples
+from raysim._jobs.study.table_cells import Cells
+from raysim._report.units import direction
+from tests.tools.cli.small import FOUR_OF_TWELVE
+
+EXPERIMENT = f"{FOUR_OF_TWELVE}rounds: 3\n"
+TEXT = f"""{EXPERIMENT}study:
+  seeds: 2
+  variants:
+    plain: {{}}
+    slow: {{local.optimizer.lr: 0.01}}
+"""
+
+
+def cells(runs, grid, column, target=None):
+    """A column of made-up runs."""
+    tests = PairwiseTests(column, read_samples(runs, column, target, 1, {}), direction(column), grid)
+    return Cells(runs, tests, grid.variants[0], target)
+
+
+def tables(found, grid, columns, name):
+    """Their two-way tables."""
+    return [cells(found, grid, column).table(name) for column in columns]

@@ -1,0 +1,231 @@
+"""The length that a budget allows, and what is written for it, judged by whole runs."""
+
+import functools
+import itertools
+import signal
+import warnings
+
+import pandas as pd
+import pytest
+import torch
+
+import raysim as rs
+from raysim._jobs.study import pilot_runs
+from raysim._jobs.study.run_length import stretched, with_length
+from raysim.optimizers import SGD, Cosine, StableDecay, Step, WarmUp
+from tests.jobs.study.pairs import arrays
+from tests.rules.test_invariants import EXAMPLES, FEW
+from tests.support.experiments import digits
+from tests.support.invariants import local_for
+from tests.tuning.parts import LR
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
+
+
+def small(lr=None, rounds=40, **changes):
+    local = rs.Local(SGD(lr or Cosine(0.2, rounds)), steps=2, batch_size=8)
+    fields = {"data": arrays(False, False), "partition": rs.partitions.IID(4), "model": rs.models.Linear()}
+    return rs.Simulation(**fields | {"local": local, "rounds": rounds} | changes)
+
+
+def rate(experiment):
+    return experiment.local.optimizer.lr
+
+
+@pytest.fixture
+def pilots(monkeypatch):
+    """The limit of rounds of each pilot run."""
+    run, limits = pilot_runs._run_pilot, []
+    monkeypatch.setattr(pilot_runs, "_run_pilot", lambda pilot: limits.append(pilot.rounds) or run(pilot))
+    return limits
+
+
+@pytest.mark.parametrize(
+    ("written", "rounds", "expected"),
+    [
+        (Cosine(0.2, 40), 10, Cosine(0.2, 10)),
+        (Cosine(0.2, 40), 90, Cosine(0.2, 90)),
+        (Cosine(0.2, 25, final=0.1), 10, Cosine(0.2, 10, final=0.1)),
+        (Cosine(0.2, 5), 10, Cosine(0.2, 5)),
+        (Cosine(0.2, 25), 90, Cosine(0.2, 25)),
+        (Cosine(0.2, 400), 10, Cosine(0.2, 400)),
+        (StableDecay(0.2, steps=80), 10, StableDecay(0.2, steps=20)),
+        (WarmUp(4, Cosine(0.2, 36)), 10, WarmUp(4, Cosine(0.2, 6))),
+        (WarmUp(8, Cosine(0.2, 40)), 10, WarmUp(5, Cosine(0.2, 5))),
+        (WarmUp(4, 0.2), 10, WarmUp(4, 0.2)),
+        (Step(0.2, every=20), 10, Step(0.2, every=20)),
+    ],
+)
+def test_schedules_of_a_run_of_40_rounds(written, rounds, expected):
+    assert with_length(small(written), rounds) == small(expected, rounds)
+
+
+def test_steps_are_counted_in_epochs_too():
+    by_epochs = lambda steps: small(local=rs.Local(SGD(Cosine(0.2, steps=steps)), epochs=1, batch_size=10))
+    assert rate(with_length(by_epochs(40 * 5), 10)).steps == 50
+
+
+def test_along_rounds_the_schedule_after_a_warm_up_is_stretched_too():
+    assert rate(stretched(small(WarmUp(4, Cosine(0.2, 36))), 80)) == WarmUp(8, Cosine(0.2, 72))
+
+
+@pytest.mark.sample(8)
+@pytest.mark.parametrize(
+    ("name", "cost"),
+    list(itertools.product(EXAMPLES, ["bits_up", "bits_down", "examples_seen", "sim_seconds"])),
+)
+def test_every_rule_gets_the_rounds_of_a_whole_run(name, cost):
+    """A rule whose costs change after its first rounds must not be taken for a steady one."""
+    rule = EXAMPLES[name][0]
+    devices = rs.Devices(step_seconds=0.5, up=1e5)
+    plain = digits(data=FEW, rule=rule, local=local_for(rule), rounds=30, cohort=None, devices=devices)
+    if rule.needs_public:
+        plain = plain.replaced(public=0.1)
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        whole = plain.run(None).metrics
+        if len(whole) < 30 or not whole[cost].iloc[23]:
+            pytest.skip("it diverges, or has no such cost")
+        limited = plain.replaced(stop=[rs.Stop(**{cost: 1.0001 * whole[cost].iloc[23]})])
+        expected = limited.run(None).metrics["round"].iloc[-1]
+    assert pilot_runs._measure_rounds(pilot_runs._pilot_of(limited), False) == expected
+
+
+def test_steady_costs_take_a_short_pilot_and_trials_share_it(pilots):
+    rs.Study("s", {"a": small()}, 1, tune={"trials": 5, "recheck": 0}, budget={"client_updates": 50}).run(
+        None
+    )
+    assert pilots == [pilot_runs.FEW] * 2  # one for the tuning, and one for the compared run
+
+
+def test_no_pilot_without_anything_to_plan(pilots):
+    study = rs.Study("s", {"a": small(0.2)}, budget={"client_updates": 50}).run(None)
+    assert (pilots, study.variants["a"].rounds) == ([], 40)
+
+
+def test_a_start_that_diverges_has_its_length_too():
+    drawn = small(
+        Cosine(1e38, 40), selection=rs.selection.Poisson(), cohort=2, stop=[rs.Stop(client_updates=30)]
+    )
+    sound = drawn.replaced({f"{LR}.lr": 0.1}).run(None).metrics["round"].iloc[-1]
+    assert pilot_runs.rounds_within_budget(drawn) == sound < 40
+
+
+def test_a_pilot_that_fails_is_named_and_leaves_the_run_as_it_is(monkeypatch):
+    monkeypatch.setattr(pilot_runs, "_run_pilot", lambda pilot: 1 / 0)
+    with pytest.warns(UserWarning, match="stay planned for 40 rounds.*ZeroDivisionError"):
+        study = rs.Study("s", {"a": small()}, budget={"client_updates": 50}).run(None)
+    assert "ends after round 40, whenever the runs end" in study.table("text")
+
+
+def test_a_finished_study_is_read_without_pilots_and_whatever_its_limit(tmp_path, pilots):
+    def study(rounds, seeds=2):
+        drawn = small(rounds=rounds, selection=rs.selection.Poisson(), cohort=2)
+        return rs.Study("s", {"a": drawn, "b": small(rounds=rounds)}, seeds, budget={"client_updates": 31})
+
+    first = study(40).run(tmp_path).table()
+    pilots.clear()
+    pd.testing.assert_frame_equal(study(40).read(tmp_path).table(), first)
+    pd.testing.assert_frame_equal(study(400).run(tmp_path).table(), first)
+    assert len(pilots) <= 2  # a Poisson sample may have left room for a mean round
+    assert study(40, seeds=3).run(tmp_path).table()["runs"].tolist() == [3, 3]
+
+
+def test_more_rounds_for_an_unspent_budget_are_another_run(tmp_path):
+    study = lambda rounds: rs.Study("s", {"a": small(rounds=rounds)}, budget={"client_updates": 50})
+    assert "Raise rounds" in study(5).run(tmp_path).table("text")
+    with pytest.raises(rs.ConfigError, match="--fresh"):
+        study(40).run(tmp_path)
+
+
+def test_a_tuned_study_resumes_with_its_lengths(tmp_path):
+    experiment = small(data=rs.data.Digits(test=100))  # a file can name these
+    study = lambda: rs.Study("s", {"a": experiment}, 2, tune={"trials": 6}, budget={"client_updates": 50})
+    lines = []
+
+    def tell(line):
+        lines.append(line)
+        if len(lines) == 6:
+            signal.raise_signal(signal.SIGINT)
+
+    with pytest.raises(KeyboardInterrupt):
+        study().run(tmp_path, tell=tell)
+    numbers = lambda each: each.table().drop(columns="seconds")
+    pd.testing.assert_frame_equal(numbers(study().run(tmp_path)), numbers(study().run(None)))
+    stored = rs.tuning.Sweep.read(tmp_path / "tuning" / "a")
+    assert (rate(stored.best()).rounds, {run.length for run in stored.runs}) == (12, {12})
+
+
+def test_a_length_that_a_sweep_varies_stays():
+    found = rs.tuning.sweep(small(), {f"{LR}.rounds": [20, 40]}, at={"client_updates": 50}, folder=None)
+    assert found.table()["loss"].nunique() == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [{"how": "tune"}, {"search": "optuna", "samples": 2}])
+def test_ray_tune_plans_the_same_lengths(ray_session, options):
+    found = rs.tuning.sweep(
+        small(), {f"{LR}.lr": [0.1, 0.3]}, at={"client_updates": 50}, folder=None, **options
+    )
+    for run in found.runs:
+        single = small(Cosine(run.values[f"{LR}.lr"], 12), 12).run(None).metrics["loss"].iloc[-1]
+        assert (run.length, run.rows[-1]["loss"]) == (12, pytest.approx(single, rel=1e-5))
+
+
+def kept_scheduler():
+    scheduler = functools.partial(torch.optim.lr_scheduler.StepLR, step_size=5)
+    optimizer = functools.partial(torch.optim.SGD, lr=0.2)
+    return small(local=rs.Local(optimizer, scheduler=scheduler, keep_state=True, steps=2, batch_size=8))
+
+
+NOISE = [rs.privacy.GaussianMechanism(clip=rs.privacy.Clip(1.0), at="client", epsilon=500.0)]
+HALF = {"budget": {"client_updates": 50}}
+
+
+@pytest.mark.parametrize(
+    ("experiment", "options", "said"),
+    [
+        (
+            small(),
+            {"target": {"accuracy": 0.5}},
+            "lr.rounds ends after round 40, whenever the runs reach the target",
+        ),
+        (small(0.2, uplink=NOISE), {"target": {"accuracy": 0.4}}, "the noise is planned for 40 rounds"),
+        (small(0.2, uplink=NOISE), {"budget": {"epsilon": 100}}, "the noise is planned for 40 rounds"),
+        (small(stop=[rs.Stop(patience=1, min_change=1.0)]), {}, "ends after round 40, whenever the runs end"),
+        (small(Cosine(0.2, 5)), HALF, "ends after round 5,"),
+        (small(Step(0.2, every=20)), HALF, "local.optimizer.lr stays as written"),
+        (kept_scheduler(), HALF, "local.scheduler stays as written"),
+    ],
+)
+def test_what_cannot_be_planned_is_named(experiment, options, said):
+    variants = {"a": experiment, "b": experiment.replaced(cohort=2)}
+    assert said in rs.Study("s", variants, **options).run(None).table("text")
+
+
+@pytest.mark.parametrize(("rounds", "is_planned"), [(5, False), (40, True)])
+def test_only_a_schedule_that_has_changed_is_called_planned(rounds, is_planned):
+    said = []
+    study = rs.Study("s", {"a": small(Cosine(0.2, rounds))}, **HALF).run(None, tell=said.append)
+    assert ["planned for" in text for text in (study.table("text"), " ".join(said))] == [is_planned] * 2
+
+
+def test_a_sweep_names_it_too():
+    notes = lambda at: " ".join(rs.tuning.sweep(small(), {f"{LR}.lr": [0.3]}, at=at, folder=None).notes())
+    assert "ends after round 40" in notes({"accuracy": 0.5})
+    assert "ends after" not in notes({"client_updates": 50}) + notes("last")
+
+
+def test_regimes_show_epsilon_and_plan_the_prediction():
+    block = {"along": "cohort", "values": [1, 2, 3, 4], "trials": 2, "seeds": 1, "tolerance": 10.0}
+    probe = rs.tuning.regimes(small(uplink=NOISE), budget={"client_updates": 25}, **block)
+    assert probe.table()["rounds"].tolist() == [25, 12, 8, 6]
+    assert probe.table()["epsilon"].tolist() == pytest.approx([500] * 4, rel=0.01)
+    assert "epsilon" in probe.printed().columns
+    assert (probe.predict(4).rounds, rate(probe.predict(4)).rounds) == (6, 6)
+    assert (
+        "planned for 30 rounds"
+        in rs.tuning.regimes(
+            small(0.2, uplink=NOISE), target=0.9, max_rounds=30, **block | {"values": [3, 4]}
+        ).text()
+    )

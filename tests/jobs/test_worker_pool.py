@@ -1,0 +1,165 @@
+"""The scheduler on virtual processes: its order, its cost, and what it does about losses."""
+
+import cProfile
+import functools
+import pstats
+import random
+import signal
+import threading
+import time
+import warnings
+
+import pytest
+
+from raysim._coordinator.call_context import Answer
+from raysim._coordinator.worker_group import HostLost
+from raysim._core.warning_categories import WarningRecord
+from raysim._tools.planning.virtual_clock import VirtualPool, VirtualRunner
+
+
+def virtual_runner(workers):
+    """Each call takes as many seconds as it returns."""
+    return VirtualRunner(workers, lambda _, result: result or 0)
+
+
+def sleep(runner, seconds, affinity=None):
+    return runner.call(lambda: seconds, affinity)
+
+
+@pytest.mark.parametrize("workers", [1, 3, 64, 500])
+def test_no_worker_is_idle_while_a_call_waits(workers):
+    draws = random.Random(0)
+    seconds = [draws.randint(1, 50) for _ in range(400)]
+    ends = [0] * workers
+    for each in seconds:
+        ends[ends.index(min(ends))] += each
+    runner = virtual_runner(workers)
+    with runner.active():
+        assert runner.each(functools.partial(sleep, runner), seconds) == seconds
+    assert runner.now() == max(ends)
+
+
+def test_a_chain_of_trials_passes_runs_that_can_wait():
+    runner = virtual_runner(2)
+
+    def compare():
+        runner.each(lambda seed: sleep(runner, 10, seed), range(20))
+
+    def tune():
+        for _ in range(5):
+            sleep(runner, 1)
+        return runner.now()
+
+    with runner.active():
+        assert runner.each(lambda search: search(), [compare, tune])[1] == 5
+
+
+def test_a_seed_stays_with_the_process_that_has_its_data():
+    runner, order = virtual_runner(2), []
+    with runner.active():
+        runner.each(lambda seed: runner.call(lambda: order.append(seed) or 1, seed), [0, 1, 2, 3] * 3)
+    assert order == [0, 1] * 3 + [2, 3] * 3
+
+
+def schedule(runs):
+    """A hundred searches, all of whose runs wait at once."""
+    runner = virtual_runner(2)
+    with runner.active():
+        search = lambda i: runner.each(lambda k: sleep(runner, 1, (i, k)), range(runs // 100))
+        runner.each(search, range(100))
+
+
+def test_the_cost_of_a_call_does_not_grow_with_the_queue():
+    """With ``-s`` it prints the times; it judges by counts, which a busy machine does not change."""
+    counts = []
+    for runs in (100, 10_000):
+        begin = time.process_time()
+        schedule(runs)
+        print(f"{runs:,} waiting runs: {1000 * (time.process_time() - begin) / runs:.2f} ms each")
+        with cProfile.Profile() as profile:
+            schedule(runs)
+        counts.append(pstats.Stats(profile).total_calls / runs)
+    assert counts[1] < 1.5 * counts[0]
+
+
+class SmallMachine(VirtualPool):
+    """Has 10 GB. A call needs as many as it returns, and is killed at its start if they are not free."""
+
+    kills = 0
+
+    def _listen(self, seconds):
+        busy = sorted((each for each in self._processes if each.call), key=lambda each: each.active_at)
+        if sum(each.message.result for each in busy) <= 10:
+            return super()._listen(seconds)
+        self.kills += 1
+        return self._on_loss(busy[-1], "out of memory", is_memory=True)
+
+
+def on_small_machine(workers):
+    runner = virtual_runner(workers)
+    runner.pool = SmallMachine(workers, lambda *_: 1, 0)
+    return runner
+
+
+@pytest.mark.parametrize(("gigabytes", "at_once"), [(1, 10), (3, 3), (10, 1)])
+def test_a_job_goes_on_with_as_many_processes_as_memory_holds(gigabytes, at_once):
+    runner = on_small_machine(16)
+    with runner.active():
+        runner.each(functools.partial(sleep, runner), [gigabytes] * 30)
+    assert (runner.now(), runner.pool.kills) == (30 / at_once, 16 - at_once)
+
+
+def test_a_run_that_never_fits_fails_alone_and_the_pool_grows_again():
+    runner = on_small_machine(64)
+    with runner.active():
+        runner.each(functools.partial(sleep, runner), [0.1] * 64)
+        with pytest.raises(HostLost, match="out of memory"):
+            sleep(runner, 11)
+        assert runner.count_free_workers() == 64
+    assert runner.pool.kills <= 10
+
+
+def test_each_search_keeps_its_own_filters_of_warnings():
+    runner = virtual_runner(2)
+
+    def search(action):
+        with warnings.catch_warnings():
+            warnings.simplefilter(action)
+            sleep(runner, 1)
+            Answer(warnings=(WarningRecord(action),)).unpack()
+
+    with warnings.catch_warnings(record=True) as caught, runner.active():
+        runner.each(search, ["always", "ignore"])
+    assert [str(each.message) for each in caught] == ["always"]
+
+
+def press_ctrl_c(times):
+    for _ in range(times):
+        signal.raise_signal(signal.SIGINT)
+
+
+@pytest.mark.parametrize(
+    ("disturb", "raised"),
+    [
+        (lambda: 1 / 0, ZeroDivisionError),
+        (lambda: press_ctrl_c(1), KeyboardInterrupt),
+        (lambda: press_ctrl_c(2), KeyboardInterrupt),
+    ],
+)
+def test_every_search_unwinds_when_the_job_stops(disturb, raised):
+    runner, ended = virtual_runner(2), []
+    steps = [
+        lambda: runner.call(disturb),
+        lambda: runner.each(functools.partial(sleep, runner), [5] * 9),
+        lambda: runner.wait_for(threading.Event()),
+    ]
+
+    def search(step):
+        try:
+            step()
+        finally:
+            ended.append(step)
+
+    with pytest.raises(raised) as caught, runner.active():
+        runner.each(search, steps)
+    assert (caught.type, len(ended), runner.now()) == (raised, 3, 0)

@@ -1,0 +1,109 @@
+"""The pool on a real Ray: its limit, what it gives back, processes that die, and client actors that stay."""
+
+import os
+import re
+import signal
+import time
+import warnings
+
+import pytest
+import ray
+
+import raysim as rs
+from raysim._coordinator.listeners import heartbeat
+from raysim._coordinator.worker_group import HostLost
+from raysim._jobs import ray_workers, worker_pool
+from raysim._jobs.event_reporting import report_job
+from raysim._jobs.hardware_description import Hardware
+from raysim._jobs.runner import PoolRunner
+from tests.support.processes import until
+from tests.tuning.parts import refused, tiny
+
+pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.usefixtures("ray_session", "blank_figures")]
+
+
+def groups():
+    return sum(group["state"] != "REMOVED" for group in ray.util.placement_group_table().values())
+
+
+def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch):
+    monkeypatch.setattr(ray_workers.RayPool, "idle_seconds", 1.0)
+    monkeypatch.setattr(worker_pool, "RETRIES", 1)
+    lines, before = [], groups()
+    runner = PoolRunner(rs.Placement(), Hardware(most=2))
+
+    def fail():
+        class Odd(Exception):
+            def __init__(self, a, b):
+                super().__init__(f"{a} and {b}")
+
+        raise Odd(1, 2)
+
+    with report_job("sweep", "", tell=lines.append), runner.active():
+        held = runner.each(lambda _: runner.call(lambda: time.sleep(0.2)) or groups() - before, range(6))
+        assert max(held) == 2
+        with pytest.raises(RuntimeError, match="1 and 2"):
+            runner.call(fail)
+        with pytest.raises(HostLost, match="died 2 times"):
+            runner.call(lambda: os._exit(1))
+        until(lambda: runner.call(os.getpid) and groups() == before + 1)
+        assert runner.call(os.getpid) != os.getpid()
+    assert groups() == before
+    assert sum("lost its process" in line for line in lines) == 1
+
+
+def test_client_actors_serve_all_runs_of_a_tuned_study(tmp_path):
+    class Noted(rs.rules.Scaffold):
+        def round(self, clients, server):
+            for actor in getattr(clients.fleet, "actors", ()):
+                (tmp_path / str(ray.get(actor.pid.remote()))).touch()
+            return super().round(clients, server)
+
+    def table(**placement):
+        variants = {"it": tiny(rule=Noted(), placement=rs.Placement(**placement))}
+        return rs.Study("s", variants, 2, tune={"trials": 5}, concurrent=1).run(None).table()
+
+    assert table(actors=2)["loss"].equals(table()["loss"])
+    assert len(list(tmp_path.iterdir())) == 2
+
+
+def test_a_variant_without_room_is_refused_before_any_run(tmp_path):
+    variants = {"small": tiny(), "large": tiny(placement=rs.Placement(actors=9))}
+    with refused("need 9 CPUs"):
+        rs.Study("s", variants).run(tmp_path)
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_a_hung_run_is_named_and_the_advice_frees_it(is_local, tmp_path):
+    named, lines, sim = [], [], tiny(rounds=1)
+    runner = PoolRunner(rs.Placement(), Hardware(most=1, is_local=is_local))
+    patience = 3 * heartbeat.SECONDS
+
+    def work():
+        end = time.monotonic() + patience + 3
+        while time.monotonic() < end:
+            sim.run(None, progress=False)
+            time.sleep(1)
+
+    def hang():
+        if not (tmp_path / "hung").exists():
+            (tmp_path / "hung").touch()
+            time.sleep(1000)
+        return "done"
+
+    def follow_advice(message, *_):
+        named.append(str(message))
+        os.kill(int(re.search(r"process (\d+)", str(message))[1]), signal.SIGABRT)
+
+    with warnings.catch_warnings(), report_job("sweep", "", tell=lines.append), runner.active():
+        runner.call(lambda: sim.run(None, progress=False).status)  # a first run may compile for long
+        warnings.filterwarnings("always", "No round")
+        warnings.showwarning = follow_advice
+        runner._pool._patience = patience
+        runner.call(work)
+        assert not named
+        runner._pool._patience = 2
+        assert runner.call(hang, name="the run ours-3") == "done"
+    assert ["the run ours-3" in text for text in named] == [True]
+    assert "lost its process" in lines[-1]

@@ -1,0 +1,88 @@
+"""Which runs are judged by their clients' models, and what is said where that is not possible."""
+
+import dataclasses
+
+import pytest
+
+import raysim as rs
+from raysim._coordinator.legacy.format_4_training import wrong_metrics_in_format_4
+from raysim._coordinator.prepare import prepare
+from raysim._experiment.result import was_personal
+from raysim._report.headline_metric import intended_column, ranks_clients
+from tests.jobs.study.families import LR, experiment, gossip, held_out
+from tuning.storage.run_records import as_line
+from tuning.storage.sweep_folder import digest_of
+from tuning.sweep import plan_of
+
+DITTO = rs.rules.Ditto(lam=1)
+
+
+@pytest.mark.parametrize(
+    ("sim", "models", "column"),
+    [
+        (held_out(), ["server", "own"], "loss"),
+        (held_out(), ["server", "tuned"], "client_loss"),
+        (held_out(rule=DITTO), ["server"], "loss"),
+        (gossip(), ["server", "own"], "loss"),
+        (gossip(), ["own"], "client_loss"),
+    ],
+)
+def test_the_measured_models_choose_the_headline(sim, models, column):
+    assert intended_column("loss", [sim.replaced({"evaluation.models": models})]) == column
+
+
+def test_without_held_out_examples_everything_says_so():
+    sim = experiment(rule=DITTO, rounds=1)
+    cure = "evaluation.test=0.2"
+    with pytest.warns(UserWarning, match=cure):
+        assert cure in rs.Study("s", {"a": sim}).run(None).table("text")
+    with pytest.warns(UserWarning, match=cure):
+        assert cure in rs.tuning.sweep(sim, {LR: [0.1]}, folder=None).best_yaml()
+    with pytest.warns(UserWarning, match=cure):
+        assert cure in sim.replaced(stop=[rs.Stop(patience=2)]).run(None).table("text")
+
+
+def test_a_target_of_the_servers_model_warns():
+    with pytest.warns(UserWarning, match="own models is client_accuracy"):
+        rs.Study("s", {"a": held_out(rule=DITTO, rounds=1)}, target={"accuracy": 0.9}).run(None)
+
+
+def test_a_sweeps_target_is_that_of_the_clients():
+    options = {"metric": "client_updates", "at": {"accuracy": 0.9}}
+    base = held_out(evaluation=rs.Evaluation(test=0.2, validation=0.2))
+    plan = plan_of(base, {"rule": [rs.rules.Averaging(), DITTO]}, None, options)
+    assert plan.block.at == {"val_client_accuracy": 0.9}
+    assert ranks_clients(plan.text())
+    assert not ranks_clients(plan_of(base, {LR: [0.1]}, None, options).text())
+
+
+def test_folders_of_earlier_releases(tmp_path):
+    tuned = held_out().replaced({"evaluation.models": ["server", "tuned"]})
+    for i, sim in enumerate([held_out(), gossip(), held_out(rule=DITTO), held_out(keep=["3.*"]), tuned]):
+        (tmp_path / "experiment.yaml").write_text(sim.to_yaml())
+        assert was_personal(tmp_path, {}) == (i > 1)
+
+
+def test_only_the_default_patience_of_personal_runs_was_wrong():
+    def faults(metric=None, **changes):
+        return list(
+            wrong_metrics_in_format_4(prepare(held_out(stop=[rs.Stop(patience=1, metric=metric)], **changes)))
+        )
+
+    assert faults() == faults("loss", rule=DITTO) == []
+    assert "patience watched the server's model" in faults(rule=DITTO)[0]
+
+
+def test_an_earlier_sweep_is_ranked_anew_and_keeps_its_runs_and_columns(tmp_path):
+    arguments = held_out(rule=DITTO, rounds=1), {"rule.lam": [4, 0.01]}
+    runs = rs.tuning.sweep(*arguments, folder=tmp_path).runs
+    text = (tmp_path / "sweep.yaml").read_text().replace("client_loss", "loss")
+    (tmp_path / "sweep.yaml").write_text(text)
+    runs = [dataclasses.replace(run, format=4) for run in runs]
+    (tmp_path / "trials.jsonl").write_text("".join(f"{as_line(run, digest_of(text))}\n" for run in runs))
+    with pytest.warns(UserWarning, match="now ranks by client_loss"):
+        found = rs.tuning.sweep(*arguments, folder=tmp_path, resume=True)
+    assert found.runs == runs
+    assert found.best().rule.lam == 0.01
+    assert {"loss", "loss_sd"} <= set(found.table())
+    assert ranks_clients((tmp_path / "sweep.yaml").read_text())

@@ -1,0 +1,142 @@
+"""Whatever a message names exists: classes, their fields, modules, commands and options."""
+
+import ast
+import builtins
+import functools
+import pkgutil
+import re
+from collections import defaultdict
+
+import pytest
+import typer
+
+from raysim._tools.cli import app
+from tests.system.advice.messages import GAP, messages, trees
+
+FOREIGN = {
+    *(
+        "DataFrame",
+        "Dataset.from_list",
+        "Python",
+        "TuneConfig",
+        "--install",
+        "--shm-size",
+        "--experiment-id",
+        "--ntasks-per-node",
+    ),
+    *("--head", "--object-store-memory", "--dashboard-agent-listen-port"),
+    *("TuneConfig.metric", "TuneConfig.mode"),
+}
+"""Names and options of other projects."""
+
+
+@functools.cache
+def classes():
+    found = defaultdict(list)
+    for tree in trees().values():
+        for node in tree.body:
+            if isinstance(node, ast.ClassDef):
+                found[node.name].append(node)
+    return dict(found)
+
+
+@functools.cache
+def members(name):
+    """Fields, methods and arguments of the classes of this name, and of their bases."""
+    found = set()
+    for kind in classes().get(name, ()):
+        for node in kind.body:
+            if isinstance(node, ast.FunctionDef):
+                found.add(node.name)
+                if node.name == "__init__":
+                    found |= {argument.arg for argument in (*node.args.args, *node.args.kwonlyargs)}
+            elif isinstance(node, (ast.AnnAssign, ast.Assign)):
+                found |= set(map(ast.unparse, getattr(node, "targets", None) or [node.target]))
+        for base in {ast.unparse(base).partition("[")[0].rpartition(".")[2] for base in kind.bases} - {name}:
+            found |= members(base)
+    return found
+
+
+@functools.cache
+def options():
+    commands = typer.main.get_command(app).commands
+    return {
+        name: {"--help", *(option for p in command.params for option in (*p.opts, *p.secondary_opts))}
+        for name, command in commands.items()
+    }
+
+
+@functools.cache
+def other_options():
+    """Those of raysim itself, and of the benchmarks' scripts."""
+    scripts = "".join(
+        ast.unparse(tree) for file, tree in trees().items() if file.startswith("raysim/_tools/bench/")
+    )
+    own = {option for parameter in typer.main.get_command(app).params for option in parameter.opts}
+    return own | set(re.findall(r"add_argument\('(--[a-z-]+)", scripts))
+
+
+def unknown_classes(text):
+    fields = re.findall(rf"(?<![\w./-])([A-Z]\w+)\.(?!yaml|py\b)([a-z_]\w*)\b(?!{GAP})", text)
+    for name, arguments in re.findall(r"\b([A-Z]\w+)\(([^()]*)", text):
+        fields += [(name, field) for field in re.findall(r"(\w+)=", arguments)]
+    for name, entries in re.findall(r"\{name: ([A-Z]\w+)([^{}]*)", text):
+        fields += [(name, field) for field in re.findall(r", (\w+):", entries)]
+    yield from (
+        f"{name}.{field}" for name, field in fields if name not in FOREIGN and field not in members(name)
+    )
+    advised = re.findall(
+        r"\b(?:[Uu]se|[Cc]hoose|name:|the (?:model|rule|partition)) ([A-Z][a-z]\w+)\b(?!')", text
+    )
+    yield from (name for name in advised if name not in classes() and not hasattr(builtins, name))
+
+
+def unknown_modules(text):
+    dotted = re.findall(r"(?<![\w./-])(?:raysim|rs)\.([\w.]*\w)", text)
+    dotted += re.findall(
+        r"(?<![\w./-])((?:data|models|rules|partitions|optimizers|losses|devices)\.[A-Z]\w+)", text
+    )
+    for name in dotted:
+        try:
+            pkgutil.resolve_name(f"raysim.{name}")
+        except (ImportError, AttributeError):
+            yield f"raysim.{name}"
+
+
+def unknown_commands(text):
+    for before, name, rest in re.findall(r"(`|: |  |)\braysim ([a-z]+)((?:(?!raysim|\. )[^`;,\n])*)", text):
+        given = re.findall(r"--[a-z-]+", rest)
+        if name in options():
+            yield from (f"raysim {name} {option}" for option in given if option not in options()[name])
+        elif before:
+            yield f"raysim {name}"
+    known = set().union(*options().values(), other_options())
+    yield from (option for option in re.findall(r"(?<![\w(-])--[a-z][a-z-]*", text) if option not in known)
+
+
+def unknown(text):
+    return {*unknown_classes(text), *unknown_modules(text), *unknown_commands(text)} - FOREIGN
+
+
+def test_all_that_messages_name_exists():
+    wrong = [f"{sorted(names)} in {message}" for message in messages() if (names := unknown(message.text))]
+    assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong"),
+    [
+        ("Set Table.separator.", "Set Table.delimiter."),
+        ("Set Table.y.", "Set Tables.y."),
+        ("Write Local(steps=1).", "Write Local(step=1)."),
+        ("Write {name: IID, clients: 2}.", "Write {name: IID, users: 2}."),
+        ("Use Text for it.", "Use Prose for it."),
+        ("Try raysim.data.Arrays.", "Try raysim.models.Arrays."),
+        ("Try `raysim new`.", "Try `raysim init`."),
+        ("Try raysim new --target y.", "Try raysim run --target y."),
+        ("Give --clients.", "Give --owners."),
+    ],
+)
+def test_wrong_names_are_found(right, wrong):
+    assert not unknown(right)
+    assert unknown(wrong)

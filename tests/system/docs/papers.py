@@ -1,0 +1,39 @@
+"""Both pages of results have the words of the papers' files as they are now, and the command can write to them."""
+
+import re
+
+from tests.system.docs import DOCS, ROOT, more_papers
+from tuning.papers import paper_files, results_page
+
+
+def require_words(paper, written):
+    for paragraph in paper.about.strip().split("\n\n")[1:]:
+        assert paragraph.removeprefix("Result: ") in written
+    assert f"**{'Claim: ' * bool(paper.studies)}{paper.about.splitlines()[0]}**" in written
+    assert re.findall(r"^\| (.*?) \|", written, re.M)[2:] == [claim.text for claim in paper.claims]
+
+
+def check(namespace, folder):
+    (folder / "docs").symlink_to(DOCS)
+    check_main_papers()
+    check_smaller_papers()
+
+
+def check_smaller_papers():
+    for source in paper_files.FOLDER, paper_files.PUBLISHED:
+        assert results_page.file_for(source) == results_page.MORE
+        for name, file in paper_files.find_papers(folder=ROOT / source).items():
+            if not (paper := paper_files.read(file)).studies:
+                assert f"| [{name}](#{name}) | {paper.summary}" in more_papers.text()
+                require_words(paper, more_papers.section(name))
+
+
+def check_main_papers():
+    text = (DOCS / "papers.md").read_text(encoding="utf-8")
+    for file in paper_files.find_papers(folder=ROOT / paper_files.FOLDER).values():
+        paper, file = paper_files.read(file), file.relative_to(ROOT)
+        assert results_page.has_own_part(file) == bool(paper.studies)
+        if paper.studies:
+            require_words(
+                paper, text.split(f"results of {file.as_posix()} -->")[1].split(results_page.END)[0]
+            )

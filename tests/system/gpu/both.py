@@ -1,0 +1,52 @@
+"""The same experiment on a GPU and on the CPU."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import numpy as np
+import torch
+
+import raysim as rs
+
+ROOT = Path(__file__).parents[3]
+CPU, CUDA = rs.Placement(device="cpu"), rs.Placement(device="cuda")
+
+
+def run(simulation, placement=CUDA, folder=None):
+    """The result of a run, the event that says how it computes, and its warnings."""
+    events = []
+    result = simulation.replaced(placement=placement).run(folder, on_event=events.append)
+    (ready,) = (event for event in events if isinstance(event, rs.events.Ready))
+    return result, ready, [event.text for event in events if isinstance(event, rs.events.Warned)]
+
+
+def close(there, here, tolerance=1e-4):
+    """Weights and metrics agree within rounding."""
+    assert there.status == here.status == "finished"
+    torch.testing.assert_close(there.x_P, here.x_P, rtol=tolerance, atol=tolerance / 10)
+    assert list(there.metrics) == list(here.metrics)
+    for name in here.metrics.columns.drop("seconds"):
+        np.testing.assert_allclose(
+            there.metrics[name], here.metrics[name], 10 * tolerance, tolerance, err_msg=name
+        )
+
+
+def agree(simulation, form=None, tolerance=1e-4, placement=CUDA):
+    """The GPU trains, in this form, and gets the CPU's numbers."""
+    there, ready, _ = run(simulation, placement)
+    assert "GPU" in ready.device
+    assert form in (None, ready.form), ready.form
+    alone = simulation.replaced(execution=rs.Execution(form="loop")) if form else simulation
+    close(there, run(alone, CPU)[0], tolerance)
+
+
+def python(*arguments, cwd=ROOT, **variables):
+    """What a new process prints; it has the same device."""
+    env = os.environ | variables | {"PYTHONPATH": os.pathsep.join([os.environ["PYTHONPATH"], str(ROOT)])}
+    done = subprocess.run(
+        [sys.executable, *map(str, arguments)], cwd=cwd, env=env, capture_output=True, text=True
+    )
+    assert done.returncode == 0, (done.stdout + done.stderr)[-3000:]
+    return done.stdout + done.stderr

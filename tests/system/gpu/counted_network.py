@@ -1,0 +1,55 @@
+"""A network that shows which GPUs work for it. Workers import this file, so it imports little."""
+
+import os
+import sys
+import threading
+import time
+import traceback
+from pathlib import Path
+
+import torch
+from torch import nn
+
+
+def wait_for_both(started, gpu):
+    """These trials end sooner than a process starts, and a job would give all of them to the first."""
+    started.mkdir(exist_ok=True)
+    (started / gpu).touch()
+    deadline = time.monotonic() + 240
+    while len(os.listdir(started)) < 2 and time.monotonic() < deadline:
+        time.sleep(0.1)
+
+
+def is_examined():
+    """Before a job starts, one process alone tries its runs."""
+    return any(frame.name == "_examine" for frame in traceback.extract_stack())
+
+
+def network(folder=""):
+    """In a worker, a file named after its GPU appears in the folder once work has been launched there."""
+    # By name, since the digest of this code would include the counts.
+    launches = lambda: sys.modules["tests.support.fake_cuda.state"].GPU.counts.launches
+
+    def watch(before):
+        while launches() == before:
+            time.sleep(0.05)
+        Path(folder, gpu).touch()
+
+    if folder and (gpu := os.getenv("CUDA_VISIBLE_DEVICES")):
+        threading.Thread(target=watch, args=(launches(),), daemon=True).start()
+        if not is_examined():
+            wait_for_both(Path(f"{folder}.started"), gpu)
+    layers = nn.Linear(64, 256), nn.ReLU(), nn.Linear(256, 256), nn.ReLU(), nn.Linear(256, 10)
+    return nn.Sequential(nn.Flatten(), *layers)
+
+
+def network_of_four(folder=""):
+    """A worker with a share of a GPU writes its limit of memory to the folder, and waits for three others."""
+    fraction = torch.cuda.get_per_process_memory_fraction()
+    if fraction < 0.5:
+        Path(folder, f"{os.getpid()}.share").write_text(str(fraction))
+        deadline = time.monotonic() + 240
+        while len(list(Path(folder).glob("*.share"))) < 4:
+            assert time.monotonic() < deadline, "the runs do not train at the same time"
+            time.sleep(0.1)
+    return network()

@@ -1,0 +1,10 @@
+"""Examples that are read when they are needed reach a GPU."""
+
+import raysim as rs
+from tests.data.pytorch.test_client_datasets import experiment, of_client
+from tests.system.gpu.both import agree
+
+
+def test_a_function_of_the_client():
+    evaluation = rs.Evaluation(validation=0.2, test=0.2)
+    agree(experiment(rs.data.TorchDataset(of_client, clients=6), evaluation=evaluation))

@@ -1,0 +1,324 @@
+"""raysim's networks and those that people bring, on a GPU: in stacks and alone, in each precision."""
+
+import warnings
+from functools import partial
+from importlib.util import find_spec
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+from torch.nn import functional as F
+
+import raysim as rs
+from raysim._core import streams
+from raysim._core.interfaces import Model
+from raysim._experiment import config as spec
+from raysim._tools.bench import pytorch_baseline
+from raysim._tools.bench.networks import CharRNN
+from raysim._tools.bench.workloads import Workload
+from tests.clients.neural_network.every_layer import LAYERS, in_bfloat16
+from tests.support.experiments import digits, same
+from tests.support.plain import Calling, Y, data, with_batches
+from tests.system.gpu.both import CPU, CUDA, agree, run
+
+TOKENS, LENGTH = 30, 8
+TEXT = streams.integers(streams.key(1), TOKENS, 60, LENGTH + 1)
+NEXT = data(TEXT[:, :-1], TEXT[:, 1:])
+CLASSES = data(TEXT, Y)
+
+
+class Text(nn.Module):
+    """An embedding, a layer, and scores from the output that ``pick`` finds."""
+
+    def __init__(self, layer, width, pick=lambda out: out, outputs=TOKENS):
+        super().__init__()
+        self.embedding, self.layer, self.pick = nn.Embedding(TOKENS, 8), layer, pick
+        self.scores = nn.Linear(width, outputs)
+
+    def forward(self, x):
+        return self.scores(self.pick(self.layer(self.embedding(x))))
+
+
+class Attention(nn.Module):
+    """A block of a GPT with the causal mask as a buffer, or without one."""
+
+    def __init__(self, masked, dropout=0.0):
+        super().__init__()
+        self.norm, self.mix, self.out = nn.RMSNorm(8), nn.Linear(8, 24), nn.Linear(8, 8)
+        mask = torch.ones(1, 1, LENGTH, LENGTH, dtype=torch.bool).tril() if masked else None
+        self.register_buffer("mask", mask)
+        self.dropout = dropout
+
+    def forward(self, x):
+        q, k, v = (t.unflatten(-1, (2, 4)).transpose(1, 2) for t in self.mix(self.norm(x)).chunk(3, -1))
+        p = self.dropout if self.training else 0.0
+        heads = F.scaled_dot_product_attention(q, k, v, self.mask, p, is_causal=self.mask is None)
+        return x + self.out(heads.transpose(1, 2).flatten(2))
+
+
+class Encoder(nn.TransformerEncoderLayer):
+    def forward(self, x):
+        mask = nn.Transformer.generate_square_subsequent_mask(x.shape[1], device=x.device)
+        return super().forward(x, mask)
+
+
+class Cells(nn.Module):
+    def __init__(self, kind):
+        super().__init__()
+        self.cell = kind(8, 5)
+
+    def forward(self, x):
+        state = None
+        for t in range(x.shape[1]):
+            state = self.cell(x[:, t], state)
+        return state if isinstance(state, torch.Tensor) else state[0]
+
+
+class Packed(nn.Module):
+    """The last state of sequences that end at their first negative number."""
+
+    def __init__(self, kind):
+        super().__init__()
+        self.layer = kind(8, 5, batch_first=True)
+
+    def forward(self, x):
+        lengths = 1 + (x[:, 1:, 0] > 0).cumprod(1).sum(1)
+        packed = nn.utils.rnn.pack_padded_sequence(x, lengths.cpu(), batch_first=True, enforce_sorted=False)
+        state = self.layer(packed)[1]
+        return (state if isinstance(state, torch.Tensor) else state[0])[-1]
+
+
+class Flattening(nn.LSTM):
+    """As many programs have it, against cuDNN's warning."""
+
+    def forward(self, x):
+        self.flatten_parameters()
+        return super().forward(x)[0]
+
+
+def bidirectional():
+    return nn.LSTM(8, 5, num_layers=2, dropout=0.2, bidirectional=True, batch_first=True)
+
+
+def causal(name, **changes):
+    """A small language model of transformers with random weights."""
+    import transformers
+
+    sizes = {"hidden_size": 16, "intermediate_size": 32, "num_hidden_layers": 1, "num_attention_heads": 4}
+    ends = {"vocab_size": TOKENS, "bos_token_id": 0, "eos_token_id": 1}
+    config = getattr(transformers, f"{name}Config")(**sizes, **ends, **changes)
+    return getattr(transformers, f"{name}{'LMHeadModel' if name == 'GPT2' else 'ForCausalLM'}")(config)
+
+
+NETWORKS = {
+    "characters": (lambda: Text(nn.LSTM(8, 5, 2, batch_first=True), 5, lambda out: out[0]), NEXT),
+    "GRU classifier": (lambda: Text(nn.GRU(8, 5, batch_first=True), 5, lambda out: out[1][-1], 3), CLASSES),
+    "LSTM tagger": (lambda: Text(bidirectional(), 10, lambda out: out[0]), NEXT),
+    "LSTM cells": (lambda: Text(Cells(nn.LSTMCell), 5, outputs=3), CLASSES),
+    "GRU cells": (lambda: Text(Cells(nn.GRUCell), 5, outputs=3), CLASSES),
+    "flattened in forward": (lambda: Text(Flattening(8, 5, batch_first=True), 5), NEXT),
+    "plain RNN": (lambda: Text(nn.RNN(8, 5, batch_first=True), 5, lambda out: out[0]), NEXT),
+    "GPT with a mask": (lambda: Text(nn.Sequential(Attention(True), Attention(True)), 8), NEXT),
+    "GPT with dropout": (lambda: Text(Attention(False, dropout=0.2), 8), NEXT),
+    "encoder": (lambda: Text(Encoder(8, 2, 16, batch_first=True), 8), NEXT),
+    "Llama": (partial(causal, "Llama", num_key_value_heads=2), NEXT),
+    "Mistral": (partial(causal, "Mistral", num_key_value_heads=2, sliding_window=4), NEXT),
+    "GPT-2": (partial(causal, "GPT2"), NEXT),
+}
+
+
+def experiment(build, arrays, form="auto", **execution):
+    return with_batches(build, data=arrays, rounds=1, execution=rs.Execution(form=form, **execution))
+
+
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+@pytest.mark.parametrize("name", NETWORKS)
+def test_networks_that_people_bring(name, form):
+    """Without a warning: of cuDNN, of attention that is not deterministic, or of a loop in place of the stack."""
+    agree(experiment(*NETWORKS[name], "auto" if form == "stacked" else form), form)
+
+
+M = rs.models
+IMAGES = data(streams.normal(streams.key(2), 16, 3, 8, 8), Y[:16])
+BUILT_IN = {
+    "ByClient": (M.ByClient([M.MLP(), M.Linear()]), data()),
+    "CNN": (M.CNN(channels=(4, 8), hidden=16, norm="batch"), IMAGES),
+    "CharGRU": (M.CharGRU(hidden=8), NEXT),
+    "CharLSTM": (M.CharLSTM(hidden=8), NEXT),
+    "Custom": (M.Custom(lambda: nn.Linear(6, 3)), data()),
+    "Decoder": (M.Decoder(), NEXT),
+    "DeepReLU": (M.DeepReLU(), data()),
+    "DenseNet": (M.DenseNet(growth=4, blocks=(1, 1), groups=2), IMAGES),
+    "DenseNet121": (M.DenseNet121(), IMAGES),
+    "FedCNN": (M.FedCNN(), IMAGES),
+    "Linear": (M.Linear(), data()),
+    "LoRA": (spec.examples(M.LoRA)[1], IMAGES),
+    "MLP": (M.MLP(), data()),
+    "ResNet": (M.ResNet(depth=20, groups=8), IMAGES),
+    "Transformer": (M.Transformer(), NEXT),
+    "TwoLayer": (M.TwoLayer(), data()),
+    "Widths": (M.Widths(M.MLP(), rates=(1, 0.5)), data()),
+}
+CHAINS = {"ByClient", "DeepReLU", "Linear", "MLP", "TwoLayer", "Widths"}
+"""Each is an nn.Sequential of linear layers and activations alone."""
+
+
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("name", spec.classes(Model))
+def test_built_in_networks(name, tmp_path):
+    path = tmp_path / "rows.csv"
+    if name == "Tabular":
+        rows = "".join(f"{i / 7},{'abc'[i % 3]},{'ny'[i % 2]}\n" for i in range(40))
+        path.write_text(f"size,kind,bought\n{rows}")
+        model, arrays = M.Tabular(), rs.data.Table(str(path), y="bought", encode="integers")
+    elif name == "TextEncoder":
+        from tests.system.test_text_classification import reviews, write_encoder
+
+        reviews(user=None).to_csv(path, index=False)
+        tokenizer = rs.data.tokenizers.Pretrained(folder=write_encoder(tmp_path / "encoder"))
+        model = M.TextEncoder()
+        arrays = rs.data.Table(str(path), y="label", text="text", tokenizer=tokenizer, length=16)
+    else:
+        model, arrays = BUILT_IN[name]
+    local = rs.Local(rs.optimizers.SGD(lr=0.01), steps=1, batch_size=4)
+    fields = {"partition": rs.partitions.IID(2), "cohort": None, "rounds": 1, "execution": rs.Execution()}
+    form = "inplace" if name in CHAINS else "stacked"
+    agree(digits(model=model, data=arrays, local=local, **fields), form, 1e-3)
+
+
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+@pytest.mark.parametrize("name", LAYERS)
+def test_layers_in_bfloat16(name, form):
+    in_bfloat16(name, form, CUDA)
+
+
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+@pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU, nn.RNN])
+def test_recurrent_layers_compute_in_the_precision_asked_for(kind, form):
+    seen = set()
+
+    def pick(out):
+        seen.update([out[0].dtype] * (out[0].is_cuda and torch.is_autocast_enabled("cuda")))
+        return out[0]
+
+    run(experiment(lambda: Text(kind(8, 5, batch_first=True), 5, pick), NEXT, form, precision="bfloat16"))
+    assert seen == {torch.bfloat16}
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("form", ["auto", "fastest"])
+@pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU])
+@pytest.mark.filterwarnings("ignore:.*clients train in a loop")
+def test_packed_sequences_train_client_by_client(kind, form):
+    sim = experiment(lambda: Text(Packed(kind), 5, outputs=3), CLASSES, form)
+    agree(sim, "loop")
+    assert "clients train in a loop" in run(sim)[2][0]
+
+
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+@pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU, nn.RNN])
+def test_gradients_in_evaluation_mode(kind, form):
+    """GradAlign takes full gradients, without dropout."""
+    build = lambda: Text(kind(8, 5, num_layers=2, dropout=0.5, batch_first=True), 5, lambda out: out[0])
+    agree(experiment(build, NEXT, form).replaced(rule=rs.rules.GradAlign(beta=0.1)), form)
+
+
+@pytest.mark.skipif(
+    bool(find_spec("triton")), reason="the rehearsal has no Triton, and compiling takes minutes"
+)
+def test_compiled_needs_triton():
+    with pytest.warns(UserWarning, match="triton is not installed"):
+        agree(digits(execution=rs.Execution(form="compiled"), rounds=1), "stacked")
+
+
+def test_the_fastest_form_is_timed_on_the_gpu():
+    agree(experiment(*NETWORKS["GRU classifier"], "fastest"))
+
+
+class Odd(nn.Module):
+    """A function that torch cannot batch on any device."""
+
+    def forward(self, x):
+        return F.interpolate(x.unsqueeze(1), size=8, mode="nearest-exact").squeeze(1)
+
+
+def odd():
+    return nn.Sequential(Odd(), nn.Linear(8, 3))
+
+
+def test_a_run_names_the_form_that_the_device_can_compute(tmp_path):
+    with pytest.warns(UserWarning, match="nearest_exact"):
+        result, ready, _ = run(experiment(odd, data()), folder=tmp_path / "run")
+    assert ready.form == "loop"
+    assert '"form": "loop"' in (result.folder / "run.json").read_text()
+
+
+@pytest.mark.filterwarnings("ignore:.*clients train in a loop")
+def test_a_sweep_of_a_network_that_the_device_cannot_stack():
+    over = {"local.optimizer.lr": [0.05, 0.2]}
+    there, here = (
+        rs.tuning.sweep(experiment(odd, data()).replaced(placement=place), over, folder=None).table()
+        for place in (CUDA, CPU)
+    )
+    np.testing.assert_allclose(there["loss"], here["loss"], 1e-4)
+
+
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+def test_deterministic_algorithms_are_demanded_where_torch_has_them(form):
+    """An operation without one makes torch warn, and the run goes on."""
+    pooled = lambda: nn.Sequential(
+        nn.Conv2d(3, 2, 3), nn.AdaptiveAvgPool2d(4), nn.Flatten(), nn.Linear(32, 3)
+    )
+    with pytest.warns(UserWarning, match="does not have a deterministic implementation"):
+        agree(experiment(pooled, IMAGES, form), form)
+    agree(experiment(pooled, IMAGES, form, deterministic=False), form)
+    attending = experiment(*NETWORKS["GPT with a mask"], form)
+    assert same(run(attending)[0], run(attending)[0])
+    assert torch.get_deterministic_debug_mode() == 0
+
+
+class Anywhere(nn.Module):
+    """Creates tensors without naming a device, and holds one that is no buffer."""
+
+    def __init__(self):
+        super().__init__()
+        self.layer, self.scores, self.scale = (
+            nn.GRU(3, 5, batch_first=True),
+            nn.Linear(5, 3),
+            torch.arange(5.0),
+        )
+
+    def forward(self, x):
+        out, _ = self.layer(x.view(-1, 2, 3) + torch.eye(2, 3), torch.zeros(1, len(x), 5))
+        return self.scores(out[:, -1] * self.scale)
+
+
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+def test_networks_that_name_no_device(form):
+    agree(experiment(Anywhere, data(), form), form)
+
+
+def test_a_loss_that_names_no_device():
+    loss = lambda out, y: -(torch.eye(3)[y] * out.log_softmax(1)).sum(1)
+    agree(experiment(lambda: nn.Linear(6, 3), data()).replaced(loss=loss), "stacked")
+
+
+def test_a_network_that_names_the_gpu():
+    build = lambda: Calling(lambda layers, x: layers[0](x.cuda()), nn.Linear(6, 3))
+    agree(experiment(build, data()), "stacked")
+
+
+@pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU])
+def test_the_benchmarks_stack_by_hand_reaches_the_weights_of_its_loop(kind):
+    w = Workload(lambda: CharRNN(kind, 6, 2), (5,), 3, 4, 2, 3, 1, tokens=20, classes=20, sequence=True)
+    alone, stacked = pytorch_baseline.ReferenceLoop(w, "cuda"), pytorch_baseline.ReferenceStack(w, "cuda")
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        for loop in (alone, stacked):
+            loop.round([0, 1, 2])
+    torch.testing.assert_close(stacked.params, alone.params, rtol=1e-3, atol=1e-5)

@@ -1,0 +1,171 @@
+"""Data files that change between the runs of a study, a sweep or a probe: their numbers are never mixed."""
+
+import numpy as np
+import pytest
+
+import raysim as rs
+from raysim._jobs.study.study import Study
+from tests.support.experiments import arrays
+from tuning.storage.run_cache import RunCache
+from tuning.sweep import Sweep, sweep
+from tuning.sweeps.definition import SweepDefinition
+
+EXPERIMENT = """
+data: {name: Npz, path: d.npz}
+partition: {name: IID, clients: 3}
+model: Linear
+local: {optimizer: {name: SGD, lr: 0.1}, steps: 1, batch_size: 4}
+rounds: 2
+"""
+STUDY = EXPERIMENT + "study: {variants: {a: {}, b: {local.optimizer.lr: 0.2}}}"
+SWEEP = EXPERIMENT + "sweep: {over: {local.optimizer.lr: [0.1, 0.2]}, metric: loss}"
+
+
+def data(seed, name="d.npz"):
+    x = arrays(seed=seed)
+    np.savez(name, x_train=x.x_train, y_train=x.y_train, x_test=x.x_test, y_test=x.y_test)
+
+
+@pytest.fixture(autouse=True)
+def here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    data(0)
+
+
+def test_a_study(here):
+    study = lambda: Study.from_yaml(STUDY, name="s")
+    study().run("s")
+    table = study().run("s").table()
+    data(1)
+    with pytest.raises(rs.ConfigError, match=r"began with other data \(x_train\).*Study.read"):
+        study().run("s")
+    with pytest.warns(UserWarning, match="data files have changed"):
+        assert study().read("s").table().equals(table)
+
+
+def test_a_study_whose_devices_are_in_a_file(here, tmp_path):
+    """Another fleet is refused like other data; results are looked at without it."""
+    fleet = lambda speed: (tmp_path / "f.csv").write_text(f"client,speed\n0,1\n1,1\n2,{speed}\n")
+    fleet(0.5)
+    devices = "devices: {speed: {name: Column, path: f.csv, column: speed}}\n"
+    study = lambda: Study.from_yaml(STUDY.replace("rounds", devices + "rounds"), name="s")
+    table = study().run("s").table()
+    assert table["sim_seconds"].tolist() == [4, 4]
+    assert study().run("s").table().equals(table)
+    fleet(0.25)
+    with pytest.raises(rs.ConfigError, match=r"began with other data \(devices\)"):
+        study().run("s")
+    (tmp_path / "f.csv").unlink()
+    with pytest.warns(UserWarning, match="compared"):
+        assert study().read("s").table().equals(table)
+
+
+def test_a_study_that_has_ended_is_compared_without_its_data(here, tmp_path, monkeypatch):
+    study = lambda: Study.from_yaml(STUDY, name="s", seeds=2)
+    table, loads, load = study().run("s").table(), [], rs.data.Npz.load
+    monkeypatch.setattr(rs.data.Npz, "load", lambda self: loads.append(self) or load(self))
+    study().read("s")
+    assert len(loads) == 2  # once for each seed, and not for each variant
+    (tmp_path / "d.npz").unlink()
+    for again in (lambda: study().run("s"), lambda: study().read("s")):
+        with pytest.warns(UserWarning, match=r"began with.*d\.npz"):
+            assert again().table().equals(table)
+
+
+def test_a_sweep(here):
+    made = lambda: Sweep(SweepDefinition.from_yaml(SWEEP, name="w"), "w")
+    made().run()
+    assert len(made().run(resume=True).runs) == 2
+    data(1)
+    with pytest.raises(rs.ConfigError, match="data files"):
+        made().run(resume=True)
+
+
+@pytest.mark.parametrize("field", ["data.path", "data"])
+def test_a_sweep_over_data_files(here, field):
+    data(1, "e.npz")
+    files = ["d.npz", "e.npz"]
+    over = {field: files if field == "data.path" else [{"name": "Npz", "path": name} for name in files]}
+    experiment = rs.Simulation.from_yaml(EXPERIMENT)
+    again = lambda: sweep(experiment, over, metric="loss", folder="w", resume=True)
+    first = sweep(experiment, over, metric="loss", folder="w").trials()
+    assert again().trials()["loss"].equals(first["loss"])
+    data(2, "e.npz")
+    with pytest.warns(UserWarning, match=r"repeats 1 run.*e\.npz"):
+        second = again().trials()
+    assert second["loss"].equals(sweep(experiment, over, metric="loss", folder=None).trials()["loss"])
+    assert list(second["wall_seconds"] == first["wall_seconds"]) == [True, False]
+
+
+def test_a_sweep_without_a_stored_digest_resumes(here, tmp_path):
+    Sweep(SweepDefinition.from_yaml(SWEEP, name="w"), "w").run()
+    file = tmp_path / "w/sweep.yaml"
+    file.write_text(
+        "".join(line for line in file.read_text().splitlines(True) if not line.startswith("# data"))
+    )
+    (tmp_path / "w/trials.jsonl").write_text("")
+    assert len(Sweep(SweepDefinition.from_yaml(SWEEP, name="w"), "w").run(resume=True).runs) == 2
+
+
+def test_a_probe(here, tmp_path):
+    sim = rs.Simulation.from_yaml(EXPERIMENT)
+    first = RunCache(tmp_path / "p").run_all([sim])[0]
+    known = RunCache(tmp_path / "p")
+    assert known.run_all([sim])[0].equals(first)
+    assert known.found == 1
+    data(1)
+    other = RunCache(tmp_path / "p")
+    assert not other.run_all([sim])[0].equals(first)
+    assert other.found == 0
+
+
+def test_a_probe_of_several_data_sets(here, tmp_path):
+    data(1, "e.npz")
+    sims = [rs.Simulation.from_yaml(EXPERIMENT, [f"data.path={name}"]) for name in ("d.npz", "e.npz")]
+    first = RunCache(tmp_path / "p").run_all(sims)
+    data(2, "e.npz")
+    other = RunCache(tmp_path / "p")
+    again = other.run_all(sims)
+    assert other.found == 1
+    assert again[0].equals(first[0])
+    assert not again[1].equals(first[1])
+
+
+class Says(rs.probes.Drift):
+    """A probe that measures whatever it is told to."""
+
+    value = None
+
+    def measure(self, clients, rule, server):
+        return {"said": type(self).value}
+
+
+@pytest.mark.parametrize(
+    "value", [None, True, "word", 3, np.float32(2), np.int64(3), np.array([4.0]), 10**40]
+)
+def test_probe_values_are_read_back(tmp_path, value):
+    Says.value = value
+    sim = rs.Simulation.from_yaml(EXPERIMENT).replaced(probes=(Says(),), checkpoint_every=1)
+    result = sim.run(tmp_path / "run")
+    there = rs.Result.read(tmp_path / "run", sim)
+    assert there.metrics["said"].astype(str).tolist() == result.metrics["said"].astype(str).tolist()
+
+
+def test_mixed_probe_types_skip_parquet(tmp_path, monkeypatch):
+    monkeypatch.setattr(Says, "measure", lambda self, clients, *_: {"said": [1, "word"][clients.round]})
+    sim = rs.Simulation.from_yaml(EXPERIMENT).replaced(probes=(Says(),))
+    with pytest.warns(UserWarning, match=r"metrics\.parquet cannot be written"):
+        assert sim.run(tmp_path / "run").status == "finished"
+
+
+def test_a_list_from_a_probe_is_refused_by_name(tmp_path):
+    Says.value = [1, 2]
+    sim = rs.Simulation.from_yaml(EXPERIMENT).replaced(probes=(Says(),))
+    with pytest.raises(rs.ConfigError, match=r"Says\.measure must return a number.*'said'"):
+        sim.run(None)
+
+
+@pytest.mark.parametrize("folder", ["s3://", "file://", "file:///", "a" * 300])
+def test_invalid_folders_are_refused(folder):
+    with pytest.raises(rs.ConfigError, match=r"names no folder|too long"):
+        rs.Simulation.from_yaml(EXPERIMENT).run(folder)

@@ -1,0 +1,54 @@
+"""Client actors on Ray give the bits of one process: a case for each kind of message, all on the same actors."""
+
+import pytest
+
+import raysim as rs
+from tests.clients.neural_network.checks import test_purity as networks
+from tests.devices import test_changing_ring as changing_ring
+from tests.exchange.channel import test_transforms as transforms
+from tests.rules.test_invariants import EXAMPLES, FEW, KINDS
+from tests.support import invariants
+
+pytestmark = pytest.mark.ray
+
+
+@pytest.fixture(scope="module")
+def fleets(ray_session):
+    made = invariants.Fleets()
+    yield made
+    made.close()
+
+
+@pytest.mark.parametrize("name", KINDS)
+def test_rules(name, fleets):
+    rule = EXAMPLES[name][0]
+    invariants.assert_same_on_actors(invariants.late(rule, invariants.local_for(rule), data=FEW), fleets)
+
+
+@pytest.mark.parametrize("name", ["AdaptiveClip", "PowerSGD"])
+def test_transforms(name, fleets):
+    invariants.assert_same_on_actors(transforms.experiment(transforms.EXAMPLES[name][0]), fleets)
+
+
+def test_a_network_with_dropout(fleets):
+    sim = networks.with_batches(networks.RIGHT["encoder, sequence first"], block=2)
+    invariants.assert_same_on_actors(sim, fleets)
+
+
+def test_workers_of_unequal_speed_that_share_their_examples(fleets):
+    local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=3, batch_size=8, work="equal time")
+    devices = rs.Devices(step_seconds=1.0, speed=rs.devices.LogNormal(sigma=0.5))
+    sim = invariants.late(rs.rules.EASGD(), local, partition=rs.partitions.Shared(7), devices=devices)
+    invariants.assert_same_on_actors(sim, fleets)
+
+
+def test_kinds_of_client(fleets):
+    rule = rs.rules.Scaffold()
+    model = rs.models.Widths(rs.models.MLP((8,)), rates=(1, 0.5))
+    invariants.assert_same_on_actors(invariants.late(rule, invariants.local_for(rule), model=model), fleets)
+
+
+@pytest.mark.parametrize("rule", changing_ring.RULES, ids=lambda rule: type(rule).__name__)
+def test_workers_that_join_a_ring(rule, fleets):
+    sim = changing_ring.experiment(rule, 7, {"dropout": 0.3}, rounds=5, execution=rs.Execution(block=2))
+    invariants.assert_same_on_actors(sim.replaced({"local.shuffle": "across rounds"}), fleets)

@@ -1,0 +1,79 @@
+"""Papers: claims that the manual calls supported hold in short runs with fixed seeds."""
+
+import math
+from pathlib import Path
+
+import pandas as pd
+import pytest
+
+from raysim._tools.bench import pytorch_baseline, workloads
+from raysim._tools.bench.one_measurement import measure
+from tests.system.docs.more_papers import answers
+from tuning.papers import Results, Size, paper_files
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[2]
+PAPERS = sorted((ROOT / paper_files.FOLDER).glob("*.py"))
+PUBLISHED = sorted((ROOT / paper_files.PUBLISHED).glob("*.py"))
+AT_SCALE = sorted((ROOT / paper_files.AT_SCALE).glob("*.py"))
+TUNED = [file for file in PAPERS if "Paper.of_studies" in file.read_text(encoding="utf-8")]
+NOISY = ("gossip_pga", "stochastic_sign")
+"""Papers with a claim that holds in the mean of three short runs, but barely or not in the first."""
+
+
+@pytest.mark.sample(4)
+@pytest.mark.ray
+@pytest.mark.parametrize("file", sorted({*PAPERS} - {*TUNED}), ids=lambda file: file.stem)
+def test_supported_claims_hold_in_short_runs(file, ray_session):
+    paper, written = paper_files.read(file), answers(file.stem)
+    for found in paper.run(Size("short"), seeds=3 if file.stem in NOISY else 1).findings:
+        if written[found.claim.text] == "supported":
+            assert found.claim.holds(found.value), (found.claim.text, found.measured_text)
+
+
+@pytest.mark.parametrize("file", TUNED, ids=lambda file: file.stem)
+def test_tuned_papers_run_to_their_table_and_figure(file):
+    """On digits and with few trials, which decides nothing. A wrong label would otherwise show after an hour."""
+    results = paper_files.read(file).run(Size("short"), seeds=1)
+    assert not any(math.isnan(found.value) for found in results.findings)
+    assert all(panel.lines for panel in results.figure().axes)
+
+
+@pytest.mark.parametrize("file", TUNED, ids=lambda file: file.stem)
+@pytest.mark.parametrize("size", ["usual", "full"])
+def test_tuned_papers_have_the_same_labels_at_every_size(file, size, tmp_path):
+    paper = paper_files.read(file)
+    methods = lambda size: {label.rstrip("0123456789") for label in paper.experiments(size)}
+    assert methods(Size(size, tmp_path)) == methods(Size("short"))
+
+
+def test_thousands_of_clients_train_far_faster_than_one_after_the_other():
+    """Both on one thread. The usual factor is several times this bound, which leaves room for a busy machine."""
+    loop = pytorch_baseline.rate(workloads.WORKLOADS["many"], rounds=2)
+    assert measure("many", actors=0)["updates_per_s"] > 5 * loop
+
+
+@pytest.mark.parametrize("file", [*PAPERS, *PUBLISHED], ids=lambda file: file.stem)
+def test_experiments_of_every_size_can_be_made(file, tmp_path):
+    paper = paper_files.read(file)
+    for size in ("short", "usual", "full"):
+        assert paper.experiments(Size(size, tmp_path if file in PUBLISHED else None))
+
+
+@pytest.mark.parametrize("file", PAPERS, ids=lambda file: file.stem)
+def test_experiments_at_the_scale_of_the_paper_can_be_made(file, tmp_path, monkeypatch):
+    monkeypatch.chdir(ROOT)
+    assert paper_files.read(paper_files.at_scale(file.relative_to(ROOT))).experiments(Size("full", tmp_path))
+
+
+@pytest.mark.parametrize("file", [*PUBLISHED, *AT_SCALE], ids=lambda file: file.stem)
+def test_claims_find_the_runs_that_they_compare(file, tmp_path):
+    """A wrong label would otherwise show after hours of training."""
+    paper = paper_files.read(file)
+    table = pd.DataFrame(dict.fromkeys(("round", "accuracy", "sim_seconds", "bits_up"), (0, 1)))
+    table["client_accuracy_mean"] = table["accuracy"]
+    table = table.assign(**dict.fromkeys(("loss", "train_loss", "deviation_relative"), (2, 0.5)))
+    runs = dict.fromkeys(paper.experiments(Size("full", tmp_path)), table)
+    assert all(math.isfinite(claim.value(runs)) for claim in paper.claims)
+    assert Results(paper, [runs], [], 1, 0).figure().axes[0].lines

@@ -1,0 +1,223 @@
+"""Ways in which people write an optimiser give the result of the careful way, wherever optimisers run."""
+
+from dataclasses import dataclass
+
+import pytest
+import torch
+
+import raysim as rs
+from raysim import parts
+from raysim._core.layer_settings import Layers
+from tests.coordinator.invariants.mistakes import normalised
+from tests.support.experiments import arrays
+
+SIZES = (13, 30, 20)
+SHARES = [list(range(sum(SIZES[:i]), sum(SIZES[: i + 1]))) for i in range(3)]
+TRAINED = sum(parameter.numel() for parameter in normalised().parameters())
+
+
+def experiment(optimizer, local=(), **changes):
+    fields = {
+        "data": arrays(sum(SIZES)),
+        "partition": rs.partitions.Explicit(SHARES),
+        "model": normalised(),
+        "local": rs.Local(optimizer, **{"epochs": 1, "batch_size": 8, "shuffle": False} | dict(local)),
+        "rounds": 3,
+    }
+    return rs.Simulation(**fields | changes)
+
+
+@dataclass(frozen=True)
+class Assigning(parts.Optimizer):
+    """Heavy ball, like all that follow."""
+
+    lr: parts.Rate = 0.1
+
+    def init(self, x_CP):
+        return {"v": torch.zeros_like(x_CP)}
+
+    def update(self, x_CP, grad_CP, state, lr):
+        state["v"] = 0.5 * state["v"] + grad_CP
+        x_CP -= lr * state["v"]
+
+
+class Returning(Assigning):
+    def update(self, x_CP, grad_CP, state, lr):
+        state.update(v=0.5 * state["v"] + grad_CP)
+        return x_CP - lr * state["v"]
+
+
+class Aliasing(Assigning):
+    def init(self, x_CP):
+        return dict.fromkeys(["older", "gradient", "v"], torch.zeros_like(x_CP))
+
+    def update(self, x_CP, grad_CP, state, lr):
+        new_CP = grad_CP + 0.5 * (state["gradient"] + 0.5 * state["older"])
+        state["v"], state["older"], state["gradient"] = new_CP, state["v"], grad_CP
+        x_CP -= lr * new_CP
+
+
+class Shaped(Assigning):
+    def init(self, x_CP):
+        return {"v": x_CP.new_zeros(len(x_CP), 2, x_CP.shape[1]), "steps": x_CP.new_zeros(len(x_CP))}
+
+    def update(self, x_CP, grad_CP, state, lr):
+        state["v"] = 0.5 * state["v"] + grad_CP[:, None]
+        state["steps"] += 1
+        state["scratch"] = state["v"].mean(1) * state["steps"].sign()[:, None]
+        x_CP -= lr * state["scratch"]
+
+
+class Lazy(Assigning):
+    def init(self, x_CP):
+        return {}
+
+    def update(self, x_CP, grad_CP, state, lr):
+        state["v"] = 0.5 * state["v"] + grad_CP if "v" in state else grad_CP
+        x_CP -= lr * state["v"]
+
+
+class Listing(Assigning):
+    def init(self, x_CP):
+        return {"gradients": [], "steps": 0}
+
+    def update(self, x_CP, grad_CP, state, lr):
+        state["gradients"].insert(0, grad_CP)
+        state["steps"] += 1
+        x_CP -= lr * sum(0.5**k * state["gradients"][k] for k in range(state["steps"]))
+
+
+class TwoGradients(Assigning):
+    def step(self, objective, x_CP, state, lr):
+        loss_C, grad_CP = objective.value_and_grad(x_CP)
+        objective.value_and_grad(2 * x_CP)
+        self.update(x_CP, grad_CP, state, lr)
+        return loss_C
+
+
+PLAIN = rs.optimizers.SGD(0.1)
+HEAVY = rs.optimizers.SGD(0.1, momentum=0.5)
+MLP = rs.models.MLP(hidden=(4,))
+LOOP = rs.Execution(form="loop")
+PLACES = {
+    "stacked": experiment,
+    "without statistics": lambda o: experiment(o, model=MLP),
+    "loop": lambda o: experiment(o, execution=LOOP),
+    "inside a rule's": lambda o: experiment(o, rule=rs.rules.SequentialGradAlign(0.1)),
+    "kept": lambda o: experiment(o, {"keep_state": True}, cohort=2),
+    "by layer": lambda o: experiment(PLAIN, {"layers": [Layers("*weight", optimizer=o)]}),
+    "by layer in a loop": lambda o: experiment(
+        o, {"layers": [Layers("*bias", lr_factor=2.0)]}, execution=LOOP
+    ),
+    "head first": lambda o: experiment(o, {"epochs": None, "steps": 5, "head_steps": 2}, keep=["3.*"]),
+    "single steps": lambda o: experiment(o, rule=rs.rules.APFL(), model=MLP),
+    "server": lambda o: experiment(PLAIN, rule=rs.rules.Averaging(server=o)),
+}
+CASES = [
+    (style, place) for style in (Assigning, Returning, Aliasing, Shaped, Lazy, Listing) for place in PLACES
+]
+CASES += [(TwoGradients, place) for place in list(PLACES)[:5]]  # the others give optimisers no loss
+
+
+def assert_same_model(found, expected):
+    torch.testing.assert_close(found.run(None).x_P, expected.run(None).x_P, rtol=1e-4, atol=1e-5)
+
+
+@pytest.mark.parametrize(("style", "place"), CASES)
+def test_every_style_is_heavy_ball_in_every_place(style, place):
+    if (style, place) in ((Lazy, "kept"), (Listing, "kept"), (Listing, "server")):
+        with pytest.raises(rs.ConfigError, match="init must return every entry"):
+            PLACES[place](style()).run(None)
+    else:
+        assert_same_model(PLACES[place](style()), PLACES[place](HEAVY))
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_lost_momentum_would_show(place):
+    with pytest.raises(AssertionError):
+        assert_same_model(PLACES[place](PLAIN), PLACES[place](HEAVY))
+
+
+@pytest.mark.slow
+def test_compiled_steps_keep_assigned_state():
+    few = {"epochs": None, "steps": 1, "keep_state": True}
+    assert_same_model(
+        experiment(Returning(), few, execution=rs.Execution(form="compiled")), experiment(HEAVY, few)
+    )
+
+
+@dataclass(frozen=True)
+class Displaced(parts.Optimizer):
+    lr: parts.Rate
+    shift_CP: torch.Tensor
+    factor_C: torch.Tensor
+    basis_3P: torch.Tensor
+
+    def step(self, objective, x_CP, state, lr):
+        at_CP = x_CP + self.factor_C[:, None] * self.shift_CP + self.basis_3P.sum(0)
+        loss_C, grad_CP = objective.value_and_grad(at_CP)
+        x_CP -= lr * grad_CP
+        return loss_C
+
+
+def rule_of(function):
+    class Calling(parts.Rule):
+        def round(self, clients, server):
+            basis_3P = 0.1 * parts.streams.normal(clients.key("basis"), 3, len(server.x_P))
+            return server.at(server.x_P + clients.mean(function, server.x_P, basis_3P))
+
+    return Calling()
+
+
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+def test_fields_are_cut_to_the_clients_that_still_train(form):
+    """The server's matrix has as many rows as there are clients, and stays whole."""
+
+    def fields(cohort):
+        return 0.1 * parts.streams.normal(cohort.key("shift"), cohort.P), torch.tensor(cohort.ids_C + 1)
+
+    def by_optimizer(cohort, x_P, basis_3P):
+        return cohort.update(x_P, optimizer=Displaced(cohort.lr, *fields(cohort), basis_3P))
+
+    def by_start(cohort, x_P, basis_3P):
+        shift_CP, factor_C = fields(cohort)
+        return cohort.update(x_P + factor_C[:, None] * shift_CP + basis_3P.sum(0))
+
+    one_block = rs.Execution(form=form, block=3)
+    assert_same_model(
+        *(experiment(PLAIN, rule=rule_of(f), execution=one_block) for f in (by_optimizer, by_start))
+    )
+
+
+def test_an_optimiser_with_whole_rows_in_a_closure_gets_whole_rows():
+    def enclosing(cohort, x_P, _):
+        class Pulled(Assigning):
+            def update(self, x_CP, grad_CP, state, lr):
+                x_CP -= lr * (grad_CP + x_CP - x_P)
+
+        return cohort.update(x_P, optimizer=Pulled())
+
+    assert_same_model(
+        experiment(PLAIN, rule=rule_of(enclosing)), experiment(PLAIN, rule=rs.rules.FedProx(1.0))
+    )
+
+
+def test_a_rules_optimiser_keeps_state_of_its_own_and_says_if_its_rate_is_unused():
+    kept = {"keep_state": True}
+    rule = rule_of(lambda cohort, x_P, _: cohort.update(x_P, optimizer=rs.optimizers.SGD(0.7, momentum=0.5)))
+    with pytest.warns(UserWarning, match="own SGD, whose lr has no effect"):
+        assert_same_model(experiment(PLAIN, kept, rule=rule), experiment(HEAVY, kept))
+
+
+def test_a_server_optimiser_that_is_made_in_the_round_knows_the_layers():
+    class ByLayer(Assigning):
+        def update(self, x_CP, grad_CP, state, lr):
+            for layer in self.layers_of(grad_CP).values():
+                layer /= layer.norm()
+            x_CP -= lr * grad_CP
+
+    class Stepping(parts.Rule):
+        def round(self, clients, server):
+            return server.step(ByLayer(), -clients.mean(parts.local_update, server.x_P))
+
+    assert_same_model(*(experiment(PLAIN, rule=rule) for rule in (Stepping(), rs.rules.Averaging(ByLayer()))))

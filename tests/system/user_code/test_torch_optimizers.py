@@ -1,0 +1,191 @@
+"""Optimisers and schedulers of torch as ``Local.optimizer``, against loops by hand."""
+
+import functools
+
+import pytest
+import torch
+from torch import nn, optim
+from torch.nn import functional as F
+from torch.optim import lr_scheduler
+
+import raysim as rs
+from tests.support.experiments import same
+from tests.system.user_code.usual import assert_close, by_hand, experiment, groups
+
+OPTIMIZERS = {
+    "SGD": lambda model: optim.SGD(model.parameters(), 0.05, momentum=0.9, dampening=0.1),
+    "AdamW": lambda model: optim.AdamW(groups(model), 3e-3, weight_decay=0.1, amsgrad=True),
+    "RAdam": lambda model: optim.RAdam(groups(model), 1e-2),
+    "NAdam": lambda model: optim.NAdam(model.parameters()),
+    "RMSprop": lambda model: optim.RMSprop(model.parameters(), 1e-3, eps=1e-4, centered=True),
+    "Adadelta": lambda model: optim.Adadelta(model.parameters()),
+    "Adafactor": lambda model: optim.Adafactor(model.parameters()),
+    "ASGD": lambda model: optim.ASGD(model.parameters()),
+    "head alone": lambda model: optim.Adam(model[-1].parameters()),
+}
+SCHEDULERS = {
+    "OneCycle": lambda optimizer: lr_scheduler.OneCycleLR(optimizer, 0.01, total_steps=100),
+    "MultiStep": lambda optimizer: lr_scheduler.MultiStepLR(optimizer, [3, 20], 0.5),
+    "Lambda": lambda optimizer: lr_scheduler.LambdaLR(optimizer, lambda step: 1 / (1 + step)),
+    "Sequential": lambda optimizer: lr_scheduler.SequentialLR(
+        optimizer,
+        [lr_scheduler.LinearLR(optimizer, total_iters=4), lr_scheduler.CosineAnnealingLR(optimizer, 50)],
+        [4],
+    ),
+}
+
+
+def loop(make, schedule=None, keep=False, term=None):
+    kept = {}
+
+    def train(model, batches, client):
+        if not keep or client not in kept:
+            kept[client] = (optimizer := make(model)), schedule and schedule(optimizer)
+        (optimizer, scheduler), start = kept[client], [p.detach().clone() for p in model.parameters()]
+        for x, y in batches:
+
+            def closure(x=x, y=y):
+                model.zero_grad()
+                loss = F.cross_entropy(model(x), y) + (term(model, start) if term else 0)
+                loss.backward()
+                return loss
+
+            optimizer.step(closure)
+            if scheduler:
+                scheduler.step()
+
+    return train
+
+
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("keep", [False, True])
+@pytest.mark.parametrize("name", OPTIMIZERS)
+def test_an_optimiser_takes_the_steps_of_a_loop_by_hand(name, keep):
+    sim = experiment(rs.Local(OPTIMIZERS[name], epochs=1, batch_size=64, keep_state=keep))
+    assert_close(sim.run(None), by_hand(sim, loop(OPTIMIZERS[name], keep=keep)))
+
+
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("keep", [False, True])
+@pytest.mark.parametrize("name", SCHEDULERS)
+def test_a_scheduler_follows_each_step(name, keep):
+    make, schedule = OPTIMIZERS["AdamW"], SCHEDULERS[name]
+    sim = experiment(rs.Local(make, epochs=2, batch_size=64, keep_state=keep, scheduler=schedule))
+    assert_close(sim.run(None), by_hand(sim, loop(make, schedule, keep)))
+
+
+def proximal(model, start):
+    return 0.25 * sum((p - s).square().sum() for p, s in zip(model.parameters(), start, strict=True))
+
+
+@pytest.mark.parametrize(
+    "make",
+    [OPTIMIZERS["RAdam"], lambda model: optim.LBFGS(model.parameters(), 0.1, max_iter=2, history_size=2)],
+    ids=["RAdam", "LBFGS"],
+)
+def test_a_rules_term_is_part_of_the_loss(make):
+    sim = experiment(rs.Local(make, epochs=1, batch_size=256), rule=rs.rules.FedProx(mu=0.5), rounds=2)
+    assert_close(sim.run(None), by_hand(sim, loop(make, term=proximal)))
+
+
+def test_batch_normalisation_is_that_of_torch():
+    model = lambda: nn.Sequential(nn.Conv2d(1, 4, 3), nn.BatchNorm2d(4), nn.Flatten(), nn.Linear(144, 10))
+    sim = experiment(rs.Local(OPTIMIZERS["SGD"], epochs=1, batch_size=64), model=model)
+    assert_close(sim.run(None), by_hand(sim, loop(OPTIMIZERS["SGD"])))
+
+
+YAML = """
+data: Digits
+partition: {name: IID, clients: 3}
+model: {name: MLP, hidden: [8]}
+local:
+  optimizer: {name: torch.optim:AdamW, lr: 1e-3, betas: [0.8, 0.9]}
+  scheduler: {name: torch.optim.lr_scheduler:StepLR, step_size: 2, gamma: 0.5}
+  steps: 5
+  batch_size: 16
+rounds: 2
+"""
+
+
+def test_a_file_names_classes_of_torch_and_their_arguments_are_fields(tmp_path):
+    sim = rs.Simulation.from_yaml(YAML, ["local.optimizer.lr=0.02"])
+    optimizer = lambda model: optim.AdamW(model.parameters(), 0.02, (0.8, 0.9))
+    scheduler = functools.partial(lr_scheduler.StepLR, step_size=2, gamma=0.5)
+    in_python = sim.replaced(local=rs.Local(optimizer, steps=5, batch_size=16, scheduler=scheduler))
+    assert same(sim.run(tmp_path / "run"), in_python.run(None))
+    assert rs.Simulation.from_yaml(sim.to_yaml()) == sim
+    assert same(rs.resume(tmp_path / "run", overrides=["rounds=3"]), sim.replaced(rounds=3).run(None))
+
+
+def test_a_sweep_varies_the_arguments():
+    sim = rs.Simulation.from_yaml(YAML)
+    found = rs.tuning.sweep(
+        sim, {"local.optimizer.lr": [1e-5, 0.03], "local.scheduler.gamma": [1.0]}, folder=None
+    )
+    assert found.best().local.optimizer.lr == 0.03
+    assert found.table()["loss"].min() == pytest.approx(found.best().run(None).metrics["loss"].iloc[-1])
+
+
+@pytest.mark.parametrize("keep", [False, True])
+def test_a_schedule_of_raysim_may_be_the_step_size(keep):
+    lr, fields = rs.optimizers.Cosine(0.1, rounds=3), {"epochs": 1, "batch_size": 64, "keep_state": keep}
+    own = experiment(rs.Local(functools.partial(optim.SGD, lr=lr, momentum=0.9), **fields))
+    usual = experiment(rs.Local(rs.optimizers.SGD(lr, momentum=0.9), **fields))
+    torch.testing.assert_close(own.run(None).x_P, usual.run(None).x_P, rtol=0, atol=1e-5)
+
+
+def test_a_function_may_take_the_parameters_and_the_client():
+    def scheduler(optimizer, client):
+        return lr_scheduler.OneCycleLR(optimizer, 0.1, total_steps=client.steps)
+
+    local = rs.Local(lambda params: optim.SGD(params, 0.1), epochs=2, batch_size=32, scheduler=scheduler)
+    assert experiment(local).run(None).metrics["accuracy"].iloc[-1] > 0.6
+
+
+OTHER = nn.Linear(2, 2)
+
+
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        ({"optimizer": optim.SGD(OTHER.parameters(), 0.1)}, "every client has its own"),
+        ({"optimizer": lambda model: optim.SGD(OTHER.parameters(), 0.1)}, "none of the parameters"),
+        ({"optimizer": lambda model: None}, "must return one optimizer of torch"),
+        ({"optimizer": lambda p: optim.Adam(p)}, "if it calls them params"),
+        ({"optimizer": lambda: None}, r"is called with \(model\)"),
+        ({"optimizer": functools.partial(optim.Adam, lrr=1)}, "lrr"),
+        ({"optimizer": functools.partial(optim.Adam, lr=-1.0)}, "greater than 0"),
+        ({"optimizer": functools.partial(optim.Adam, eps=-1.0)}, "Invalid epsilon"),
+        ({"optimizer": optim.Adam, "scheduler": lr_scheduler.StepLR}, "without step_size"),
+        ({"optimizer": optim.Adam, "scheduler": lr_scheduler.ReduceLROnPlateau}, "needs a validation loss"),
+        ({"optimizer": rs.optimizers.Adam(0.1), "scheduler": SCHEDULERS["Lambda"]}, "not a torch optimiser"),
+        ({"optimizer": optim.Adam, "objective": rs.objectives.Adversarial(0.1)}, "Local.objective"),
+        ({}, "needs an optimizer"),
+    ],
+)
+def test_mistakes_are_explained(fields, words):
+    with pytest.raises(rs.ConfigError, match=words):
+        experiment(rs.Local(steps=1, **fields)).run(None)
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        ("execution.form=stacked", "one client after the other"),
+        ("rule={name: Averaging, server: {name: torch.optim:Adam}}", "only clients can use"),
+        ("local.scheduler=StepLR", "import path of a class of torch.optim.lr_scheduler"),
+        ("local.optimizer={name: torch.nn:Linear}", "a class of torch.optim"),
+        ("local.optimizer.beta=1", "Did you mean 'betas'"),
+    ],
+)
+def test_mistakes_in_a_file_are_explained(change, words):
+    with pytest.raises(rs.ConfigError, match=words):
+        rs.Simulation.from_yaml(YAML, [change]).run(None)
+
+
+def test_the_usual_recipe_applies_to_a_torch_optimiser():
+    lr = rs.schedules.WarmUp(steps=4, then=rs.schedules.Cosine(0.01, steps=30))
+    fields = {"epochs": 1, "batch_size": 16, "accumulate": 3, "clip_norm": 0.3, "keep_state": True}
+    own = experiment(rs.Local(functools.partial(optim.AdamW, lr=lr, weight_decay=0.1), **fields))
+    usual = experiment(rs.Local(rs.optimizers.AdamW(lr, weight_decay=0.1), **fields))
+    torch.testing.assert_close(own.run(None).x_P, usual.run(None).x_P, rtol=0, atol=1e-5)

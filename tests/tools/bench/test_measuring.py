@@ -1,0 +1,122 @@
+"""One module times, starts processes and measures memory for all benchmarks; ``raysim bench`` reaches them."""
+
+import ast
+import re
+from unittest import mock
+
+import pytest
+
+from raysim._report.events import RoundDone
+from raysim._tools.bench import large_models, measuring, selection
+from raysim._tools.bench.workloads import WORKLOADS
+from raysim._tools.cli.describe_doctor_bench import BENCHMARKS
+from tests.support.commands import call
+from tests.support.processes import alive, until
+from tests.system.docs import ROOT
+
+on_linux = pytest.mark.skipif(not measuring.HAS_COUNTERS, reason="needs Linux's counters of memory")
+MEANS = re.compile(
+    r"\b(import|from) (\w+, )*(time|timeit|datetime|subprocess|multiprocessing|resource|psutil|tracemalloc)\b"
+    r"|/proc\b|ProcessPoolExecutor|sys\.executable|os\.(system|popen|fork|spawn|times)"
+)
+
+
+def test_no_other_file_measures():
+    files = [*(ROOT / "raysim/_tools/bench").rglob("*.py"), ROOT / "tuning/benchmarks/vectorised_sweep.py"]
+    found = [file.name for file in files if MEANS.search(ast.unparse(ast.parse(file.read_text())))]
+    assert found == ["measuring.py"]
+
+
+def test_rounds_are_compared_in_pairs_after_the_warm_up():
+    timer = measuring.RoundTimer(iter([1, 3, 20, 8]).__next__, lambda: 1, warm=1)
+    for total in (100, 101, 103, 107):
+        timer(mock.Mock(RoundDone, seconds=total))
+        timer(object())
+    assert timer.seconds == [100, 1, 2, 4]
+    assert (timer.median(), timer.reference_median()) == (2, 8)
+    assert (timer.speedup(), timer.speedup(1)) == (3, 0.5)
+
+
+TWO_PROCESSES = """
+import mmap, os, time
+file = os.memfd_create("shared")
+os.ftruncate(file, 60_000_000)
+shared = mmap.mmap(file, 0)
+child = os.fork()
+private = b"x" * 60_000_000
+shared[:] = private
+time.sleep(2)  # descendants are looked for once a second
+if child:
+    os.wait()
+    print("{}", flush=True)
+"""
+
+
+@on_linux
+def test_the_peak_has_all_processes_and_their_shared_memory_once(monkeypatch):
+    monkeypatch.setattr(measuring, "SAMPLES_PER_SECOND", 10)
+    measured = measuring.run_python(["-c", TWO_PROCESSES], with_memory=True)
+    assert measured.result() == {}
+    assert 180e6 < measured.peak.total < 230e6
+    assert 60e6 < measured.peak.ray < 80e6
+
+
+@on_linux
+def test_a_measurement_ends_with_the_last_result():
+    program = "import time; time.sleep(0.1); print('{}'); time.sleep(0.5); x = b'x' * 10**8; time.sleep(0.1)"
+    stopwatch = measuring.Stopwatch()
+    measured = measuring.run_python(["-uc", program], with_memory=True)
+    assert 0.1 < measured.seconds < stopwatch.seconds() - 0.1
+    assert 0 < measured.peak.total < 50e6
+
+
+def test_a_limit_ends_all_processes_and_keeps_their_results():
+    program = (
+        "import json, os, time; pid = os.fork(); pid and print(json.dumps({'pid': pid})); time.sleep(60)"
+    )
+    measured = measuring.run_python(["-Suc", program], limit=1)
+    assert measured.exit_code is None
+    [row] = measured.rows()
+    until(lambda: not alive(row["pid"]), seconds=20)
+
+
+def test_a_call_returns_its_result_or_its_error():
+    assert measuring.call_in_process("json", "loads", '{"it\'s": 1}')[0] == {"it's": 1}
+    with pytest.raises(RuntimeError, match="JSONDecodeError"):
+        measuring.call_in_process("json", "loads", "")
+
+
+@pytest.mark.parametrize("name", BENCHMARKS)
+def test_a_benchmark_has_its_own_options(name, capsys):
+    assert name not in WORKLOADS
+    assert call("bench", name, "--help") == 0
+    assert f"raysim bench {name} [-h]" in capsys.readouterr().out
+    assert call("bench", name, "--blocks") == 2
+    assert call("bench", "--blocks", name) != 0
+    assert "after its name" in capsys.readouterr().err
+
+
+def in_this_process(module, monkeypatch):
+    def called(name, function, *arguments):
+        assert name == module.__name__
+        return getattr(module, function)(*arguments), measuring.ProcessMemory(2 * 10**9)
+
+    monkeypatch.setattr(module, "call_in_process", called)
+
+
+@on_linux
+def test_the_table_of_large_models(monkeypatch, capsys):
+    in_this_process(large_models, monkeypatch)
+    monkeypatch.setattr(large_models, "WIDTHS", (4, 4, 3))
+    assert call("bench", "large", "perceptron", "--ways", "hand", "0", "--rounds=2", "--form", "loop") == 0
+    table = capsys.readouterr().out
+    assert "| perceptron | loop by hand |  | 2.00 |" in table
+    assert "| perceptron | raysim, in process | loop | 2.00 |" in table
+
+
+def test_the_lines_of_selections(monkeypatch, capsys):
+    in_this_process(selection, monkeypatch)
+    monkeypatch.setattr(selection, "ROUNDS", 2)
+    assert call("bench", "selection", "200") == 0
+    names = re.findall(r"(\w+) +200 clients: .* 2000 MB", capsys.readouterr().out)
+    assert names == list(selection.CASES)

@@ -1,0 +1,361 @@
+"""The page in a real browser. Any error or warning in its console fails the test."""
+
+import contextlib
+import csv
+import json
+import re
+from pathlib import Path
+
+import pytest
+import yaml
+
+import raysim as rs
+import tuning
+from tests.jobs.study.families import held_out
+from tests.tools.web.browser import until
+from tests.tools.web.load import bytes_of_ten_rounds
+from tests.tools.web.made_runs import MadeRun, falling, many, row, with_fields
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+def cells(page, name):
+    """The texts of a run's line."""
+    return (
+        page.locator(".runs tbody tr", has=page.get_by_role("link", name=name, exact=True))
+        .locator("td")
+        .all_inner_texts()
+    )
+
+
+def heads(page):
+    return [text.strip(" ↑↓") for text in page.locator(".runs thead th").all_inner_texts()]
+
+
+def saved(page, kind):
+    """What the first chart's button saves."""
+    from playwright.sync_api import TimeoutError as NoDownload
+
+    for _ in range(3):  # on a busy machine, a click just after a change of the axis has been lost
+        with contextlib.suppress(NoDownload):
+            with page.expect_download(timeout=30_000) as download:
+                page.get_by_role("button", name=kind, exact=True).first.click()
+            return Path(download.value.path()).read_text(encoding="utf-8")
+    raise AssertionError(f"The button {kind} saves nothing.")
+
+
+def drawn(page):
+    """Names of the lines that the first chart draws."""
+    return re.findall(r'<text x="[\d.]+" y="4[\d.]+">([^<]+)</text>', saved(page, "svg"))
+
+
+def test_personal_runs_are_shown_by_their_clients_models(tmp_path, served):
+    held_out(keep=["3.*"], rounds=1).run(tmp_path / "personal")
+    page = served().page
+    until(page, lambda: "best client accuracy" in heads(page))
+    until(page, lambda: "client accuracy" in saved(page, "svg"))
+
+
+def test_the_table_shows_status_results_and_differing_fields(tmp_path, served):
+    MadeRun(tmp_path / "fast", with_fields(local__optimizer__lr=0.5), 100).add(falling(101, 0.05)).end()
+    MadeRun(tmp_path / "slow", with_fields(local__optimizer__lr=0.01), 100).add(falling(51, 0.005))
+    page = served().page
+    for run in ("fast", "slow"):  # each run's fields and metrics reach the page by themselves
+        until(page, lambda run=run: "Averaging" in cells(page, run) and "%" in cells(page, run)[5])
+    assert heads(page) == [
+        "",
+        "run",
+        "status",
+        "round",
+        "time left",
+        "best test accuracy",
+        "last",
+        "uplink",
+        "seconds",
+        "lr",
+        "rule",
+    ]
+    assert cells(page, "fast")[1:] == [
+        "fast",
+        "finished",
+        "100 / 100",
+        "",
+        "91.5 %",
+        "91.5 %",
+        "12.5 MB",
+        "5 s",
+        "0.5",
+        "Averaging",
+    ]
+    assert cells(page, "slow")[1:5] == ["slow", "running", "50 / 100", "3 s"]  # as long as it took so far
+
+
+def test_runs_are_sorted_and_filtered_and_the_url_keeps_that(tmp_path, served):
+    many(tmp_path, 15, rows=20, metrics=0)
+    watched = served()
+    page = watched.page
+    page.get_by_role("button", name="best test accuracy").click()  # the best first
+    page.get_by_label("filter runs").fill("lr>0.015 seed!=4")
+    page.get_by_text("8 of 15 runs").wait_for()
+    names = watched.names()
+    assert names == sorted(names, key=lambda name: (name.split("=")[1], name[-1]), reverse=True)
+    until(page, lambda: "filter=" in page.url and "sort=" in page.url)
+    again = served(page.url.removeprefix(watched.url))
+    until(again.page, lambda: again.names() == names)
+    assert again.page.get_by_label("filter runs").input_value() == "lr>0.015 seed!=4"
+    again.page.get_by_label("filter runs").fill("no such thing")
+    again.page.get_by_text("0 of 15 runs").wait_for()
+
+
+def test_a_filter_uses_the_names_of_columns(tmp_path, served):
+    """A server's step size of 1 is no column, and costs are compared as they were at the end."""
+    server = {"name": "SGD", "lr": 1}
+    for lr in (0.1, 1):
+        fields = with_fields(local__optimizer__lr=lr, rule__server=server, data__seed=1)
+        rows = [row(r, 1.0, sim_seconds=20 * lr * r, consensus=lr * r) for r in range(3)]
+        MadeRun(tmp_path / f"rate {lr}", fields).add(rows).end()
+    watched = served()
+    page = watched.page
+    page.get_by_text("2 runs").wait_for()
+    box = page.get_by_label("filter runs")
+    one, other = ["rate 1"], ["rate 0.1"]
+    for text, names in {
+        "lr=1": one,
+        "lr!=1": other,
+        "lr<0.5": other,
+        "server.lr=1": sorted(one + other),
+        "seed=0": sorted(one + other),
+        "seed=1": [],
+        "sim_seconds>10": one,
+        "sim_seconds<=4": other,
+        "consensus>1": one,
+        "rule=averaging": sorted(one + other),
+        "accuracy>50%": sorted(one + other),
+        "no_such_field=1": [],
+    }.items():
+        box.fill(text)
+        until(page, lambda names=names: sorted(watched.names()) == names, 20)
+    fields = with_fields(local__optimizer__lr=0.1, rule__server=server | {"lr": 0.5})
+    MadeRun(tmp_path / "other", fields).add(falling(3)).end()
+    box.fill("lr=1")
+    page.get_by_text("optimizer.lr or server.lr").wait_for()
+    assert len(watched.names()) == 3  # an ambiguous word is ignored
+
+
+def test_names_are_shown_and_saved_as_text(tmp_path, served):
+    script = "<img src=x onerror=alert(1)>"
+    names = [script, "=1+1", "<b>bold</b>", "100% {0}", "price $_$", "שלום", "-1", "@a, b", "😀"]
+    for name in names:
+        place = tmp_path / name.replace("/", "∕")
+        MadeRun(place).add([row(0, 1.0), row(1, 0.5)]).end("failed", error="<script>alert(2)</script>")
+    watched = served()
+    watched.page.on("dialog", lambda _: watched.complaints.append("a script ran"))
+    watched.page.get_by_text(f"{len(names)} runs").wait_for()
+    assert {name.replace("∕", "/") for name in watched.names()} == set(names)
+    until(watched.page, lambda: len(saved(watched.page, "csv").splitlines()) == 1 + 2 * len(names))
+    cells = {line[0] for line in csv.reader(saved(watched.page, "csv").splitlines()[1:])}
+    marked = {"=1+1": "'=1+1", "@a, b": "'@a, b"}
+    assert {cell.replace("∕", "/") for cell in cells} == {marked.get(name, name) for name in names}
+    watched.page.get_by_role("link", name=script).click()
+    assert "<script>alert(2)</script>" in watched.page.get_by_role("region", name="details").inner_text()
+    assert "&#60;img" in saved(watched.page, "svg")
+
+
+def test_ticked_runs_are_drawn_and_compared(tmp_path, served):
+    for lr in (0.1, 0.2, 0.4):
+        fields = with_fields(
+            local__optimizer__lr=lr, rule={"name": "FedProx", "mu": lr} if lr == 0.4 else "Averaging"
+        )
+        MadeRun(tmp_path / f"lr={lr}", fields).add(falling(50, lr / 10)).end()
+    page = served().page
+    page.get_by_label("tick lr=0.1").check()
+    page.get_by_label("tick lr=0.4").check()
+    until(page, lambda: sorted(drawn(page)) == ["lr=0.1", "lr=0.4"])
+    table = page.get_by_role("region", name="comparison").locator("tbody tr").all_inner_texts()
+    told = {line.split("\t")[0]: sorted(line.split("\t")[1:]) for line in table}
+    assert told["local.optimizer.lr"] == ["0.1", "0.4"]
+    assert told["rule"] == ["Averaging", "FedProx"]
+    assert "local.steps" not in told
+    page.get_by_text("as variants of a study").click()
+    text = page.locator(".compare pre").first.inner_text()
+    assert yaml.safe_load(text)["variants"]["lr=0.4"] == {
+        "local.optimizer.lr": 0.4,
+        "rule": "FedProx",
+        "rule.mu": 0.4,
+    }
+
+
+def test_seeds_are_merged_to_a_mean_with_a_band(tmp_path, served):
+    for seed, floor in enumerate((0.2, 0.4, 0.6)):
+        MadeRun(tmp_path / f"a-{seed}", with_fields(seed=seed)).add(falling(30, 0.1, floor)).end()
+    MadeRun(tmp_path / "a-1-again", with_fields(seed=1)).add(falling(9)).end("failed", error="no more")
+    MadeRun(tmp_path / "b-0", with_fields(seed=0, local__steps=9)).add(falling(30)).end()
+    page = served("#charts=loss&metric=loss").page
+    page.get_by_text("5 runs").wait_for()
+    page.keyboard.press("g")
+    page.get_by_text("n = 3").wait_for()
+    last = 2 * 2.718281828**-2.9
+    assert cells(page, "a")[4] == f"{last + 0.4:.4f} ± 0.2000"
+    until(page, lambda: sorted(drawn(page)) == ["a (n = 3)", "a-1-again", "b-0"])
+    assert saved(page, "svg").count("fill-opacity") == 1  # the band of the one that has several
+    head, *rows = saved(page, "csv").splitlines()
+    assert head == "run,communication rounds,test loss,least,largest"
+    of_a = [line.split(",") for line in rows if line.startswith("a,")]
+    assert len(of_a) == 30
+    assert [float(value) for value in of_a[0][2:]] == pytest.approx([2.4, 2.2, 2.6])
+
+
+def test_only_new_rows_of_a_running_run_are_sent(tmp_path, served):
+    many(tmp_path / "others", 50, rows=200, metrics=5)
+    run = MadeRun(tmp_path / "live", rounds=400).add(falling(200))
+    watched = served("#charts=loss&filter=live")
+    page = watched.page
+    moved = bytes_of_ten_rounds(watched, run, 51, ["loss"])
+    assert 10 * 2 * 8 <= moved < 2000  # ten rounds of two columns, and one line of the table
+    page.get_by_text("210 / 400").wait_for()
+    until(page, lambda: len(saved(page, "csv").splitlines()) == 1 + 211)
+    run.end("diverged")
+    page.get_by_text("diverged").first.wait_for()
+
+
+@pytest.fixture
+def odd(tmp_path):
+    """Damaged and unusual runs, and their status on the page."""
+    nan = falling(30)
+    nan[-1]["loss"] = float("nan")
+    MadeRun(tmp_path / "diverged").add(nan).end("diverged")
+    MadeRun(tmp_path / "all nan").add([row(0, float("nan"))]).end("diverged")
+    MadeRun(tmp_path / "one row").add(falling(1)).end()
+    MadeRun(tmp_path / "no rows")
+    MadeRun(tmp_path / "lost", pid=2**22 + 7).add(falling(10))
+    MadeRun(tmp_path / "failed").add(falling(5)).end("failed", error="ClientError: client 3 failed")
+    with open(MadeRun(tmp_path / "half written").add(falling(20)).path / "metrics.jsonl", "a") as file:
+        file.write('{"round": 20, "lo')
+    changed = MadeRun(tmp_path / "changed").add(falling(20)).end().path / "metrics.jsonl"
+    changed.write_text(changed.read_text().replace('"round": 7, "loss": 2', '"round": 7, "loss": 1'))
+    (MadeRun(tmp_path / "damaged").path / "run.json").write_text('{"status": "fini')
+    (tmp_path / "foreign").mkdir()
+    (tmp_path / "foreign" / "run.json").write_text(json.dumps({"scripts": {}}))
+    (tmp_path / "empty").mkdir()
+    return {
+        "diverged": "diverged",
+        "all nan": "diverged",
+        "one row": "finished",
+        "no rows": "running",
+        "lost": "lost Its process has ended.",
+        "failed": "failed ClientError: client 3 failed",
+        "half written": "running",
+        "changed": "damaged Line 8 of metrics.jsonl was changed",
+        "damaged": "damaged run.json is damaged: it is not JSON",
+    }
+
+
+def test_damaged_and_unusual_runs_are_shown_as_they_are(odd, served):
+    watched = served("#charts=loss&charts=accuracy&logy=1&smooth=0.5&metric=loss")
+    page = watched.page
+    page.get_by_text(f"{len(odd)} runs").wait_for()
+    until(page, lambda: "damaged" in cells(page, "changed")[2])
+    assert sorted(watched.names()) == sorted(odd)
+    for name, told in odd.items():
+        assert cells(page, name)[2].replace("\n", " ").startswith(told)
+    assert cells(page, "all nan")[5:7] == ["not finite", "not finite"]
+    assert "one row" in drawn(page)
+    for name in odd:
+        page.get_by_role("link", name=name, exact=True).click()
+        page.get_by_role("region", name=f"details of {name}").wait_for()
+
+
+def test_an_empty_folder_shows_how_to_start_a_run(served):
+    page = served().page
+    page.get_by_text("There are no runs in").wait_for()
+    assert "raysim run" in page.locator(".nothing").inner_text()
+
+
+def test_the_page_is_readable_on_phones_and_large_screens(tmp_path, served):
+    many(tmp_path, 10, rows=20, metrics=0)
+    page = served(color_scheme="dark").page
+    page.get_by_text("10 runs").wait_for()
+    assert page.evaluate("getComputedStyle(document.body).backgroundColor") == "rgb(20, 24, 29)"
+    # The heading shows the folder, and pytest's own has hyphens at which a line can break.
+    page.locator("header .folder").evaluate("folder => folder.append('/a_long_folder'.repeat(8))")
+    for width in (400, 3840):
+        page.set_viewport_size({"width": width, "height": 900})
+        assert page.evaluate("document.documentElement.scrollWidth") <= width
+        assert page.evaluate("parseFloat(getComputedStyle(document.body).fontSize)") >= 12.5
+
+
+def test_the_pointer_highlights_a_run_and_zooms(tmp_path, served):
+    MadeRun(tmp_path / "high").add([row(round, 2.0) for round in range(100)]).end()
+    MadeRun(tmp_path / "low").add([row(round, 1.0) for round in range(100)]).end()
+    page = served("#charts=loss").page
+    until(page, lambda: sorted(drawn(page)) == ["high", "low"])
+    plot = page.locator(".u-over")
+    box = plot.bounding_box()
+    for share, name, loss in ((0.05, "high", "2.000"), (0.95, "low", "1.000")):
+        plot.hover(position={"x": box["width"] / 2, "y": box["height"] * share})
+        until(page, lambda name=name: page.locator("tr.lit a").all_inner_texts() == [name])
+        assert re.search(
+            f"{name} communication rounds (49|50), test loss {loss}", page.locator(".near").inner_text()
+        )
+    page.locator(".runs tbody tr").first.hover()
+    assert page.locator("tr.lit").count() == 1
+
+    ticks = lambda: re.findall(r'text-anchor="middle">([\d.]+)</text>', saved(page, "svg"))
+    whole, box = ticks()[-1], plot.bounding_box()
+    page.mouse.move(box["x"] + 5, box["y"] + 5)
+    page.mouse.down()
+    page.mouse.move(box["x"] + box["width"] / 4, box["y"] + box["height"] - 5, steps=5)
+    page.mouse.up()
+    until(page, lambda: float(ticks()[-1]) <= 30)
+    plot.dblclick()
+    until(page, lambda: ticks()[-1] == whole)
+
+
+def test_pictures_of_a_sweep_and_of_a_run_are_shown(tmp_path, served):
+    base = rs.Simulation(
+        data=rs.data.Digits(),
+        partition=rs.partitions.IID(clients=4),
+        model=rs.models.MLP(hidden=(4,)),
+        local=rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, batch_size=8),
+        rounds=2,
+    )
+    tuning.sweep(base, {"local.optimizer.lr": [0.1, 0.2, 0.4]}, folder=tmp_path / "rates")
+    base.run(tmp_path / "one", progress=False)
+    page = served("#folder=rates").page
+    until(page, lambda: page.get_by_role("region", name="rates").locator("tbody tr").count() == 3)
+    loaded = (
+        "Array.from(document.images).filter((image) => image.complete && image.naturalWidth > 100).length"
+    )
+    until(page, lambda: page.evaluate(loaded) == 1)
+    assert "lr=0.1" in page.locator(".runs").inner_text()
+    page.select_option("[name=folder]", "")
+    page.get_by_role("link", name="one", exact=True).click()
+    page.get_by_role("button", name="examples per client").click()
+    until(page, lambda: page.evaluate(loaded) == 1)
+
+
+def test_a_language_model_is_drawn_against_tokens_without_its_start(tmp_path, served):
+    more = lambda r: {"tokens_seen": 10**6 * r, "sim_seconds_at_10Mbit": 7200.0 * r}
+    MadeRun(tmp_path / "text").add([row(r, 4 - r / 100 if r else 10.8, **more(r)) for r in range(51)]).end()
+    page = served("#charts=loss").page
+    until(page, lambda: drawn(page) == ["text"])
+    assert "tokens" in heads(page)
+    for axis, title in (("tokens_seen", "tokens, millions"), ("sim_seconds_at_10Mbit", "Mbit/s, days")):
+        page.locator("select[name=against]").select_option(axis)
+        until(page, lambda title=title: title in saved(page, "svg"))
+    assert 3.8 < max(map(float, re.findall(r'text-anchor="end"[^>]*>([\d.]+)<', saved(page, "svg")))) < 4.2
+
+
+def test_a_chart_is_drawn_if_it_left_the_window_and_came_back_at_once(tmp_path, served):
+    """A busy browser reports both changes in one call, as after a screenshot of the whole page."""
+    MadeRun(tmp_path / "a").add(falling(5)).end()
+    page = served().page
+    page.add_init_script("""
+      window.IntersectionObserver = class extends IntersectionObserver {
+        constructor(callback, options) {
+          super((entries) => callback([{isIntersecting: false}, ...entries]), options);
+        }
+      };
+    """)
+    page.reload()
+    page.locator(".plot canvas").first.wait_for()

@@ -1,0 +1,138 @@
+"""Trials of Ray Tune that are stacks: their checkpoints, their failures, and their warnings."""
+
+import json
+import signal
+from unittest import mock
+
+import pandas as pd
+import pytest
+
+import raysim as rs
+import tuning
+from raysim._experiment.storage.manifest import CheckpointError
+from tests.tuning.parts import LR, Brittle, Wary, defined, tiny, training
+from tests.tuning.ray_tune.test_trainable import trial_of
+from tuning.ray_tune.callbacks import Sink
+from tuning.vectorised import Population
+from tuning.vectorised.eligibility import divide_stacks
+
+RATES = [0.03, 0.3, 1e38, 0.1]
+STACK = {"trial": 0, "seeds": "0", "stack": "0,1,2,3"}
+ADAM = {"local.optimizer": rs.optimizers.Adam(lr=0.1), "local.keep_state": True}
+KEPT = {
+    "rows of a rule": {"rule": rs.rules.Scaffold(), "cohort": 2},
+    "optimisers": ADAM | {"rule": rs.rules.FedAdam(lr=0.05), "evaluate_every": 2},
+    "residuals": {"uplink": (rs.compressors.Feedback(rs.compressors.TopK(0.1)),)},
+    "a target": {"stop": (rs.Stop(target={"accuracy": 0.5}),)},
+    "a budget": {"stop": (rs.Stop(client_updates=17),), "evaluate_every": 3},
+}
+
+
+def plain(rows):
+    return pd.DataFrame(rows).drop(columns="seconds")
+
+
+def require_same_bits(curves, sweep):
+    assert sorted(curves) == [run.trial for run in sweep.runs]
+    for run in sweep.runs:
+        pd.testing.assert_frame_equal(plain(curves[run.trial]), plain(run.rows), check_exact=True)
+
+
+@pytest.mark.sample(5)
+@pytest.mark.parametrize("changes", KEPT.values(), ids=KEPT)
+@pytest.mark.parametrize("at_once", [4, 2])
+def test_a_stack_continues_from_every_checkpoint_with_the_same_bits(changes, at_once, tmp_path, monkeypatch):
+    monkeypatch.setattr(Population, "_most", lambda self: at_once)
+    experiment = tiny(rounds=6).replaced(changes)
+    definition = defined({LR: RATES}, experiment, how="tune", reports=3)
+    trial, steps = trial_of(definition, STACK), []
+    while not steps or not steps[-1]["done"]:
+        steps.append({"done": False} | trial.step())
+        (folder := tmp_path / str(len(steps))).mkdir()
+        trial.save_checkpoint(str(folder))
+        trial = trial_of(definition, STACK)
+        trial.load_checkpoint(str(folder))
+    assert 1 < len(steps) <= 3 * 4 // at_once
+    assert trial.step()["runs"] == steps[-1]["runs"]
+    curves = {int(number): rows for number, rows in json.loads(steps[-1]["runs"]).items()}
+    require_same_bits(curves, tuning.sweep(experiment, {LR: RATES}, folder=None))
+
+
+def test_a_checkpoint_that_lacks_a_trial_is_refused(tmp_path):
+    definition = defined({LR: RATES}, tiny(rounds=4), how="tune")
+    trial = trial_of(definition, STACK)
+    trial.step()
+    trial.save_checkpoint(str(tmp_path))
+    next(tmp_path.glob("1/checkpoints/*/server.safetensors")).write_bytes(b"")
+    with pytest.raises(CheckpointError, match="no complete checkpoint"):
+        trial_of(definition, STACK).load_checkpoint(str(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("processes", "sizes"), [(1, [6, 2]), (3, [3, 3, 2]), (4, [2, 2, 2, 2]), (float("inf"), [1] * 8)]
+)
+def test_stacks_are_divided_until_no_process_is_idle(processes, sizes):
+    pieces = divide_stacks(["abcdef", "gh"], processes)
+    assert [len(piece) for piece in pieces] == sizes
+    assert "".join(pieces) == "abcdefgh"
+
+
+WAYS = {
+    "stack": {},
+    "alone": {"chunk": 1},
+    "tune": pytest.param({"how": "tune", "concurrent": 1}, marks=[pytest.mark.ray, pytest.mark.slow]),
+    "asha": pytest.param({"scheduler": "asha", "concurrent": 1}, marks=[pytest.mark.ray, pytest.mark.slow]),
+}
+
+
+@pytest.mark.filterwarnings("default:beware")
+@pytest.mark.parametrize("options", WAYS.values(), ids=WAYS)
+def test_a_warning_of_all_trials_is_shown_once(options, request):
+    if "concurrent" in options:
+        request.getfixturevalue("ray_session")
+    experiment = training(Wary(lr=0.1), rounds=2)
+    with pytest.warns(UserWarning, match="beware") as alone:
+        experiment.run(None)
+    with pytest.warns(UserWarning, match="beware") as caught:
+        tuning.sweep(experiment, {LR: [0.1, 0.2]}, seeds=2, folder=None, **options)
+    assert [str(w.message) for w in caught] == [str(w.message) for w in alone]
+    if "concurrent" not in options:
+        lines = []
+        tuning.sweep(experiment, {LR: [0.1, 0.2]}, seeds=2, folder=None, tell=lines.append, **options)
+        assert [line for line in lines if "warning" in line] == [f"warning: {w.message}" for w in alone]
+
+
+@pytest.mark.ray
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C
+def test_an_interrupted_stack_goes_on_from_its_checkpoint(ray_session, tmp_path):
+    experiment, rounds = tiny(rounds=40, rule=rs.rules.Scaffold()), []
+
+    def interrupt(self, trial, result, take=Sink.take):
+        take(self, trial, result)
+        rounds.append(result["round"])
+        if rounds == [2, 4]:
+            signal.raise_signal(signal.SIGINT)
+
+    options = {"how": "tune", "concurrent": 1, "folder": tmp_path / "s"}
+    with mock.patch.object(Sink, "take", interrupt):
+        with pytest.raises(KeyboardInterrupt):
+            tuning.sweep(experiment, {LR: RATES}, **options)
+        found = tuning.sweep(experiment, {LR: RATES}, resume=True, **options)
+    assert rounds.count(2) == rounds.count(4) == 1
+    assert len(list(tmp_path.glob("s/tune/*/result.json"))) == 1
+    require_same_bits(
+        {run.trial: run.rows for run in found.runs}, tuning.sweep(experiment, {LR: RATES}, folder=None)
+    )
+
+
+@pytest.mark.ray
+@pytest.mark.slow
+def test_the_runs_of_a_stack_that_fails_are_repeated_alone(ray_session):
+    lines, over = [], {LR: [0.1, 0.2, 2.0]}
+    found = tuning.sweep(
+        training(Brittle(lr=0.1)), over, how="tune", concurrent=1, folder=None, tell=lines.append
+    )
+    assert [run.status for run in found.runs] == ["finished", "finished", "failed"]
+    assert "broken at 2.0" in found.failed[0].error
+    assert sum(line.startswith("3 experiments run one by one") for line in lines) == 1

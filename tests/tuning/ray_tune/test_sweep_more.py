@@ -1,0 +1,116 @@
+"""Sweeps through Ray Tune that go on with more values or samples, or where Ray's own notes cannot be read."""
+
+import signal
+from unittest import mock
+
+import numpy as np
+import pytest
+import ray
+
+import raysim as rs
+import tuning
+from tests.tuning.parts import LR, Counting, refused, tiny, training
+from tuning.ray_tune.callbacks import Sink
+
+pytestmark = [pytest.mark.slow, pytest.mark.ray]
+
+
+@pytest.fixture
+def go(ray_session, tmp_path):
+    """Runs a sweep in the same folder each time; the step sizes that started."""
+    starts = tmp_path / "starts"
+
+    def run(over, resume=True, **options):
+        experiment = training(Counting(lr=0.1, file=str(starts)), name="counted")
+        starts.write_text("")
+        found = tuning.sweep(
+            experiment, {LR: over}, folder=tmp_path / "s", resume=resume, concurrent=1, **options
+        )
+        return found, sorted({float(line.split()[1]) for line in starts.read_text().splitlines()})
+
+    return run
+
+
+@pytest.mark.sample(1, of="a changed sweep resumes in Tune")
+def test_one_more_value_and_then_notes_of_ray_that_cannot_be_read(go, tmp_path):
+    scheduler = {"name": "asha", "grace": 3}
+    first, _ = go([0.1, 0.2], resume=False, scheduler=scheduler)
+    found, started = go([0.1, 0.3, 0.2], scheduler=scheduler)
+    assert started == [0.3]
+    assert len(found.runs) == 3
+    losses = {run.values[LR]: run.rows[-1]["loss"] for run in found.runs}
+    assert {run.values[LR]: run.rows[-1]["loss"] for run in first.runs}.items() <= losses.items()
+
+    (tmp_path / "s/tune/tuner.pkl").write_bytes(b"\x80\x04cgone\nThing\n.")  # another release's classes
+    log = tmp_path / "s/trials.jsonl"
+    log.write_text("".join(log.read_text().splitlines(keepends=True)[:2]))
+    with pytest.warns(UserWarning, match="start again"):
+        found, started = go([0.1, 0.3, 0.2], scheduler=scheduler)
+    assert (len(found.runs), started) == (3, [0.3])
+
+
+def test_more_samples_of_a_search(go):
+    pytest.importorskip("optuna")
+    space = {"log_uniform": [0.01, 1]}
+    first, _ = go(space, resume=False, search="optuna", samples=3)
+    found, started = go(space, search="optuna", samples=5)
+    assert len(started) == 2
+    assert len(found.table()) == 5
+    assert {run.values[LR] for run in first.runs} | set(started) == {run.values[LR] for run in found.runs}
+    assert go(space, search="optuna", samples=5)[1] == []
+
+
+@pytest.mark.sample(1, of="a changed sweep resumes in Tune")
+def test_a_sweep_gives_up_on_a_busy_cluster_and_resumes_with_a_smaller_placement(ray_session, tmp_path):
+    def run(threads, **options):
+        placed = tiny(placement=rs.Placement(threads=threads, wait=4))
+        return tuning.sweep(placed, {LR: [0.1]}, how="tune", folder=tmp_path / "s", **options)
+
+    other_work, lines = ray.util.placement_group([{"CPU": 2}]), []
+    try:
+        assert other_work.wait(60)
+        with refused("A trial of this sweep needs 3 CPU.*in use for 4 s"):
+            run(3, tell=lines.append)
+        assert lines[0].startswith("waiting for other work to end (needs 3 CPU")
+        assert not run(1, resume=True).missing()
+    finally:
+        ray.util.remove_placement_group(other_work)
+
+
+def test_a_search_asks_for_room_for_its_random_trials_and_then_waits_for_results(ray_session):
+    pytest.importorskip("optuna")
+    earlier, waiting = set(ray.util.placement_group_table()), []
+
+    def count(line):
+        groups = ray.util.placement_group_table().items()
+        waiting.append(sum(group["state"] == "PENDING" for id, group in groups if id not in earlier))
+
+    one_at_a_time = tiny(rounds=1, placement=rs.Placement(threads=3))
+    over = {LR: {"log_uniform": [0.01, 1]}}
+    found = tuning.sweep(one_at_a_time, over, search="optuna", samples=14, folder=None, tell=count)
+    assert len(found.table()) == 14
+    assert waiting[0] >= 8
+    assert max(waiting[-5:]) <= 2
+
+
+def test_checkpoints_of_other_data_are_not_continued(ray_session, tmp_path):
+    """No run has ended, and sweep.yaml does not show the change: only Ray Tune's snapshot is of the old file."""
+
+    def write(seed):
+        x = np.random.default_rng(seed).standard_normal((30, 4)).astype(np.float32)
+        np.savez(tmp_path / "a.npz", x_train=x, y_train=x.argmax(1), x_test=x, y_test=x.argmax(1))
+
+    def interrupt(self, trial, result, take=Sink.take):
+        take(self, trial, result)
+        if result["round"] == 2:
+            signal.raise_signal(signal.SIGINT)
+
+    experiment, over = tiny(rounds=20), {"data": [rs.data.Npz(str(tmp_path / "a.npz"))]}
+    write(0)
+    with mock.patch.object(Sink, "take", interrupt), pytest.raises(KeyboardInterrupt):
+        tuning.sweep(experiment, over, how="tune", folder=tmp_path / "s")
+    assert list(tmp_path.glob("s/tune/*/checkpoint_*"))
+    write(1)
+    [resumed] = tuning.sweep(experiment, over, how="tune", folder=tmp_path / "s", resume=True).runs
+    single = experiment.replaced(data=over["data"][0]).run(None).metrics
+    assert [row["loss"] for row in resumed.rows] == pytest.approx(single["loss"].tolist())

@@ -1,0 +1,1 @@
+"""Timings of sweeps, beside the same work in plain PyTorch and in JAX."""

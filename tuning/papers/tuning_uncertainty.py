@@ -1,0 +1,77 @@
+"""What a claim's runs might look like after a luckier tuning, which its verdict must allow for."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from statistics import fmean
+from typing import NamedTuple
+
+import pandas as pd
+
+from raysim._jobs.study.difference_estimates import Scale
+from raysim._report import run_scoring, units
+from raysim._report.tables import counted_value, has_diverged
+
+from ..variants.tuning_variance import TuningLuck
+from ..variants.variant_sweep import VariantSweep
+
+GAIN = "possible_gain"
+"""The key of a ``Gain`` in the ``attrs`` of a run's metrics."""
+_LEAST = 1e-12  # share of a loss or cost that is left if the gain has no limit; claims may divide by it
+
+
+class Gain(NamedTuple):
+    """One standard deviation of a tuned variant's luck, as a change of its metrics: column ← factor × column + shift.
+
+    Args:
+        column: the metric that it was tuned by; a cost stands for all costs.
+        factor: that by which a loss, a cost or an error falls.
+        shift: for an accuracy and its like.
+        seeds: those on which the settings were chosen.
+        is_unstable: the settings worked on those seeds, but diverge or miss the target on a new one.
+    """
+
+    column: str
+    factor: float
+    shift: float
+    seeds: int
+    is_unstable: bool = False
+
+    def apply(self, table: pd.DataFrame) -> pd.DataFrame:
+        """Return a run's metrics with the gain."""
+        names = (
+            [name for name in map(str, table) if units.is_cost(name)]
+            if units.is_cost(self.column)
+            else [self.column]
+        )
+        most = 1 if units.unit(self.column) == "fraction" else None
+        return table.assign(
+            **{name: (self.factor * table[name] + self.shift).clip(upper=most) for name in names}
+        )
+
+
+def gain_of(sweep: VariantSweep, label: str, tables: list[pd.DataFrame]) -> Gain | None:
+    """Return the luck that a study gives a variant, whose compared runs have these metrics; None if it has none."""
+    definition = sweep.variants[label].definition
+    block = definition.block
+    column = block.metric.removeprefix("val_")
+    luck = TuningLuck({label: sweep.variants[label]}).luck_by_label(column)[label]
+    if not luck or column not in tables[0]:
+        return None
+    has_worked = math.isfinite(sweep.winner_runs(label)[0].value(block.metric, definition.mode, block.at))
+    is_unstable = has_worked and any(_has_failed(table, run_scoring.target_of(block.at)) for table in tables)
+    level = fmean(counted_value(table, column, None) for table in tables)
+    factor = max(math.exp(-luck), _LEAST)
+    if Scale.of_column(column, definition.mode).is_share and not level > 1:
+        return Gain(column, factor, 1 - factor, block.seeds, is_unstable)
+    is_towards_zero = (definition.mode == "min") != (level < 0)
+    return Gain(column, factor if is_towards_zero else 1 / factor, 0.0, block.seeds, is_unstable)
+
+
+def _has_failed(table: pd.DataFrame, target: Mapping[str, float] | None) -> bool:
+    """Return whether a compared run misses the target of its tuning, or diverges if there is none."""
+    goal = {name.removeprefix("val_"): value for name, value in (target or {}).items()}
+    if not goal or any(name not in table for name in goal):
+        return has_diverged(table)
+    return math.isnan(run_scoring.cost_to_target(run_scoring.rows_of(table, [*goal, "round"]), goal, "round"))

@@ -1,0 +1,492 @@
+"""Run a sweep through Ray Tune: place its trials, choose their values, and resume them."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import logging
+import math
+import os
+import shutil
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from ray import tune
+from ray.tune.schedulers import (
+    TrialScheduler,
+)
+
+from raysim._actors.cluster import capacity, driver_node, ray_internals, reservations
+from raysim._actors.snapshot import snapshot
+from raysim._actors.transport import wrap_for_ray
+from raysim._core.files.file_systems import reason
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import InfrastructureWarning, WarningRecord
+from raysim._experiment.storage import file_io
+from raysim._jobs.event_reporting import report_end_of_wait, report_wait, report_warning
+from raysim._jobs.hardware_choice import MOST_PROCESSES
+from raysim._jobs.hardware_description import AS_PLACED, Hardware
+from raysim._report.run_scoring import number
+
+from ..search.spaces import Range, share
+from ..storage.run_records import Run, group_by_trial
+from ..sweeps.definition import Key, SweepDefinition
+from ..sweeps.run_lengths import KnownLengths
+from ..sweeps.sweep_config import most_points
+from ..sweeps.sweep_work import OpenSweep, stacks_of
+from .callbacks import Keep, Recorder, Refusal, Sink, send_results_to
+from .recovery import LastingPBT, retry_lost_trials
+from .reported_metric import JUDGED, AshaByRound, MedianByRound, objective, scheduler_values, worst
+from .schedulers import PBT, Asha, Median, tenth
+from .supervision import Supervisor
+from .sweep_stages import SweepStages, matches_proposals, record_proposals
+from .trainable import SweepTrial
+from .trial_base import Units, identity, values_of
+from .trial_resources import (
+    bundles_of,
+    join_cluster as join_cluster,
+    require_room as require_room,
+    resources as resources,
+)
+from .user_objects import OfRayTune
+from .user_search import GivenScheduler, GivenSearch
+
+
+def _scheduler(definition: SweepDefinition) -> TrialScheduler | None:
+    rounds = definition.base.rounds
+    how = definition.scheduler
+    if isinstance(how, OfRayTune):
+        return GivenScheduler(how.thing, definition.mode)
+    if isinstance(how, Asha):
+        grace = min(tenth(how.grace, rounds), rounds)
+        return AshaByRound("round", max_t=rounds, grace_period=grace, reduction_factor=how.reduction)
+    if isinstance(how, Median):
+        return MedianByRound("round", grace_period=tenth(how.grace, rounds))
+    if isinstance(how, PBT):
+        return LastingPBT(
+            "round",
+            perturbation_interval=tenth(how.every, rounds),
+            quantile_fraction=how.share,
+            custom_explore_fn=Explorer(definition, how),
+            synch=True,  # otherwise short trials would end before the last one starts
+        )
+    return None
+
+
+class Explorer:
+    """Changes the values of a trial in population-based training: draws them again, or moves them a little.
+
+    Args:
+        definition: the sweep.
+        how: the sweep's scheduler.
+    """
+
+    def __init__(self, definition: SweepDefinition, how: PBT) -> None:
+        self.spaces = definition.spaces
+        self.seed = definition.block.seed
+        self.how = how
+        self.calls = 0
+
+    def __call__(self, config: dict[str, Any]) -> dict[str, Any]:
+        """Return another configuration near this one."""
+        self.calls += 1
+        point = dict(config["point"])
+        for path, space in self.spaces.items():
+            redraw, which = (share(self.seed, f"{word}/{path}", self.calls) for word in ("resample", "which"))
+            if redraw < self.how.resample:
+                point[path] = space.draw(which)
+            elif isinstance(space, Range):
+                point[path] = space.round_value(point[path] * self.how.factors[int(which * 2)])
+            else:
+                point[path] = _neighbour(space.every(), point[path], 1 if which < 0.5 else -1)
+        return config | {"point": point}
+
+
+def _neighbour(values: list[Any], value: Any, step: int) -> Any:
+    """Return the next value of a list, or the previous one at its end."""
+    at = values.index(value)
+    if not 0 <= at + step < len(values):
+        step = -step
+    return values[max(at + step, 0)] if len(values) > 1 else value
+
+
+NAME = "tune"
+"""Ray Tune's folder inside the sweep's."""
+RECORDS = "records.sha256"
+"""A file in it with the digest of the experiments that its checkpoints belong to. Format 5 has none."""
+_PENDING = "TUNE_MAX_PENDING_TRIALS_PG"
+
+
+def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
+    """Run the remaining runs of a sweep.
+
+    Ray Tune resumes its trials from its last snapshot, at most about ten seconds old; the results of trials that have
+    ended since are taken from the sweep's own records.
+
+    Args:
+        sweep: the sweep.
+        hardware: what the runs train on.
+
+    Raises:
+        ConfigError: the cluster cannot place a trial, or no run measures the metric.
+        KeyboardInterrupt: on Ctrl-C.
+    """
+    definition = sweep.definition
+    kept = sweep.runs
+    digest = sweep.digest()
+    if _is_complete(sweep):
+        return
+    join_cluster(definition, hardware)
+    root = sweep.folder.path.resolve()
+    has_turned = definition.sampler is not None and not matches_proposals(sweep, root / NAME)
+    if (root / NAME).exists() and (has_turned or file_io.text(root / NAME, RECORDS) not in (None, digest)):
+        shutil.rmtree(root / NAME)
+    tried = {run.key for run in kept if run.status != "failed"}
+
+    def keep_as_tried(*runs: Run) -> None:
+        tried.update(run.key for run in runs)
+        sweep.keep(*runs)
+
+    with driver_node.serve_files() as driver:
+        fit = functools.partial(_fit, sweep, root, keep_as_tried, tried, driver, hardware)
+        if tune.Tuner.can_restore(str(root / NAME)):
+            try:
+                fit([])
+            except _NotRestored as error:
+                text = (
+                    f"Ray Tune cannot resume from {root / NAME}: {error}. Finished runs are not repeated; others start "
+                    "again."
+                )
+                report_warning(WarningRecord.of(text, InfrastructureWarning))
+            else:
+                # Else the snapshot has trials as ended that were never stored.
+                if _has_tried_all(sweep):
+                    return
+        # An adaptive search has one loop, whose searcher proposes the trials.
+        for units in [[]] if definition.sampler else _passes(sweep, tried, hardware):
+            shutil.rmtree(root / NAME, ignore_errors=True)
+            (root / NAME).mkdir(exist_ok=True)
+            file_io.write(root / NAME / RECORDS, digest)
+            fit(units)
+
+
+def _stages(sweep: OpenSweep, tried: set[Key], hardware: Hardware) -> Iterator[Units]:
+    """Yield the trials of an adaptive search, in batches. The runs of each must be kept before the next is read."""
+    while True:
+        # The search also has results that came from no trial, such as runs kept from an earlier search.
+        tried.update(filter(sweep.search.has_result, sweep.search.due))
+        record_proposals(sweep, sweep.folder.path / NAME)
+        yield from _passes(sweep, tried, hardware)
+        if not sweep.add_stage():
+            return
+
+
+def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Iterator[Units]:
+    """Yield the trials that are due, in batches: stacks, and then alone the runs of those that failed.
+
+    ``tried`` are the runs that need no trial; they grow with each batch. Tune's searchers have no trials in advance.
+    """
+    definition = sweep.definition
+    if not definition.one_trial_per_seed:
+        yield _units(definition, _last_results(definition, sweep.runs))
+        return
+
+    def alone(trial: int, seed: int) -> dict[str, Any]:
+        return {"trial": trial, "seeds": str(seed)} | sweep.search.points[trial]
+
+    if not definition.base.placement.actors:
+        stacks = stacks_of(sweep, set(sweep.search.due).difference(tried), hardware, explains=True)
+        if any(len(keys) > 1 for keys in stacks):
+            yield [_stack_unit(sweep, keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks]
+    if left := [alone(*key) for key in sweep.search.due if key not in tried]:
+        yield left
+
+
+def _stack_unit(sweep: OpenSweep, keys: Sequence[Key]) -> dict[str, Any]:
+    """A stack as Ray Tune gets it."""
+    first, seed = keys[0]
+    unit = {"trial": first, "seeds": str(seed), "stack": ",".join(str(i) for i, _ in keys)}
+    if sweep.definition.sampler:  # the trial's definition has only the first stage
+        unit["stack_values"] = json.dumps([sweep.search.points[i] for i, _ in keys])
+    return unit
+
+
+def _has_tried_all(sweep: OpenSweep) -> bool:
+    """Return whether all runs have ended or failed."""
+    if sweep.definition.sampler is None:
+        return len(sweep.runs) >= (len(sweep.search.due) or sweep.search.total)
+    sweep.ask()  # goes through the stages whose runs are stored
+    return sweep.search.has_ended
+
+
+def _is_complete(sweep: OpenSweep) -> bool:
+    """Return whether all runs have ended. A search may hold more configurations than it is asked for."""
+    if sweep.definition.sampler:  # it asks again for runs that had failed before it was resumed
+        return _has_tried_all(sweep)
+    groups = group_by_trial(sweep.runs).values()
+    ended = [sum(run.status != "failed" for run in runs) for runs in groups]
+    return sum(ended) >= sweep.search.total and all(count == len(sweep.definition.seeds) for count in ended)
+
+
+class _NotRestored(Exception):
+    """Ray Tune's snapshot is damaged, or of another release of Ray."""
+
+
+def _fit(
+    sweep: OpenSweep,
+    root: Path,
+    keep: Keep,
+    tried: set[Key],
+    driver: driver_node.DriverNode,
+    hardware: Hardware,
+    units: Units,
+) -> None:
+    """Run Ray Tune's loop, from its snapshot if there is one, and else for these trials."""
+    definition = sweep.definition
+    kept = sweep.runs
+    watch = sweep.watch
+    seconds = definition.base.placement.wait
+    wait = reservations.Wait(
+        bundles_of(definition, hardware), seconds, report_wait, "A trial of this sweep", report_end_of_wait
+    )
+    supervisor = Supervisor(wait, definition.block.concurrent)
+    sink = Sink(definition, kept, keep, watch, supervisor, _stages(sweep, tried, hardware))
+    made = trainable(definition, kept, driver, hardware, lengths=sweep.lengths.known)
+    path = str(root / NAME)
+    restored = tune.Tuner.can_restore(path)
+    try:
+        with (
+            _quiet(),
+            _tune_options(definition),
+            send_results_to(sink),
+            retry_lost_trials(sink.continues),
+            supervisor.handle_signals(),
+        ):
+            if restored:
+                tune.Tuner.restore(path, made, resume_unfinished=True, restart_errored=True).fit()
+            else:
+                _tuner(definition, root, kept, made, units, hardware).fit()
+    except Exception as error:
+        if supervisor.is_stopping:  # the signal has ended Ray too
+            raise KeyboardInterrupt from error
+        if restored and not supervisor.stepped:
+            raise _NotRestored(reason(error)) from error
+        raise
+    if sink.refused and not sink.known:  # there is nothing to resume
+        shutil.rmtree(path, ignore_errors=True)
+    if sink.refused:
+        raise ConfigError(sink.refused)
+    if supervisor.error:
+        raise supervisor.error
+    if supervisor.is_stopping:
+        raise KeyboardInterrupt
+
+
+def trainable(
+    definition: SweepDefinition,
+    kept: list[Run] | None = None,
+    driver: driver_node.DriverNode | None = None,
+    hardware: Hardware = AS_PLACED,
+    lengths: KnownLengths | None = None,
+) -> type[tune.Trainable]:
+    """Return the trainable for ``tune.Tuner.restore`` with the folder ``tune`` of a sweep.
+
+    Args:
+        definition: the sweep, from ``SweepDefinition.from_yaml`` of its sweep.yaml.
+        kept: runs that have ended, which are not repeated.
+        driver: the node with that folder and the data; None if every node has them.
+        hardware: what the runs train on.
+        lengths: those that pilot runs have found already.
+    """
+    ended = {} if definition.uses_pbt else _last_results(definition, kept or [])
+    parameters = {
+        "definition": snapshot.with_snapshot(wrap_for_ray(definition)),
+        "ended": ended,
+        "driver": driver,
+        "lengths": dict(lengths or {}),
+        "begun": _partial_rows(definition, kept or []),
+        "working_folder": os.getcwd(),
+        "hardware": hardware,
+    }
+    return tune.with_resources(
+        tune.with_parameters(SweepTrial, **parameters), resources(definition, hardware)
+    )
+
+
+def _units(definition: SweepDefinition, ended: Collection[str]) -> Units:
+    """Configurations as a scheduler of Ray Tune gets them."""
+    seeds = ",".join(map(str, definition.seeds))
+    units = [{"trial": i, "seeds": seeds} | point for i, point in enumerate(definition.initial_points)]
+    if not isinstance(definition.scheduler, (Asha, Median, OfRayTune)):
+        return units
+    # A trial is stopped only if earlier ones were better, so a grid in rising order would run nearly to its end.
+
+    def position(unit: dict[str, Any]) -> tuple[bool, float]:
+        return identity(unit) not in ended, share(
+            definition.block.seed, f"order/{json.dumps(values_of(unit))}", 0
+        )
+
+    return sorted(units, key=position)
+
+
+def _search(definition: SweepDefinition, kept: list[Run]) -> tuple[Any, int]:
+    """Return the search, and the number of trials that it is to propose."""
+    ended = _last_results(definition, kept)
+    known = [(result["values"], result["objective"]) for result in ended.values()]
+    begun = {json.dumps(run.values): run.values for run in kept}
+    first = [point for name, point in begun.items() if name not in ended]
+    number = max(most_points(definition.block, definition.spaces) - len(known), len(first))
+    if isinstance(given := definition.block.search, OfRayTune):
+        return GivenSearch(given.thing, definition, known, first), number
+    from .optuna_search import OptunaProposals  # imports Optuna
+
+    return OptunaProposals(definition, known, first), number
+
+
+def _tuner(
+    definition: SweepDefinition,
+    root: Path,
+    kept: list[Run],
+    made: type[tune.Trainable],
+    units: Units,
+    hardware: Hardware,
+) -> tune.Tuner:
+    """A new tuner of a trainable."""
+    if definition.sampler:
+        search = SweepStages("objective", definition.mode)
+        samples = -1
+        point = {}
+    elif definition.initial_points:
+        search = None
+        samples = 1
+        point = tune.grid_search(units)
+    else:
+        search, samples = _search(definition, kept)
+        point = {"trial": -1, "seeds": ",".join(map(str, definition.seeds))}
+    # The autoscaler serves every trial that waits.
+    most = hardware.most if capacity.growth() else definition.block.concurrent
+    config = tune.TuneConfig(
+        metric="objective",
+        mode=definition.mode,
+        num_samples=samples,
+        scheduler=_scheduler(definition),
+        search_alg=search,
+        max_concurrent_trials=None if definition.uses_pbt else most,
+        reuse_actors=True,
+        trial_dirname_creator=folder_name,
+    )
+    run_config = tune.RunConfig(
+        name=NAME,
+        storage_path=str(root),
+        verbose=0,
+        callbacks=[Recorder()],
+        stop=Refusal(),
+        checkpoint_config=tune.CheckpointConfig(
+            num_to_keep=4
+            if definition.uses_pbt
+            else 1,  # other trials may be about to continue from earlier ones
+            checkpoint_frequency=max(1, definition.block.reports // 4),
+            checkpoint_at_end=True,
+        ),
+    )
+    return tune.Tuner(made, param_space={"point": point}, tune_config=config, run_config=run_config)
+
+
+def folder_name(trial: Any) -> str:
+    """Return a short name for a trial's folder."""
+    point = trial.config["point"]
+    number = point["trial"] if point["trial"] >= 0 else trial.trial_id
+    if "stack_values" in point:  # if it fails, its first run follows alone in the same loop
+        number = f"{number}-stack"
+    first, *others = str(point["seeds"]).split(",")
+    return f"{number}-seed-{first}" + (f"-to-{others[-1]}" if others else "")
+
+
+@contextlib.contextmanager
+def _quiet() -> Iterator[None]:
+    """Turn off the tables and tracebacks of Ray Tune, which this package prints itself."""
+    loggers = [logging.getLogger(name) for name in ("ray.tune", "ray.train", "ray.air")]
+    levels = [logger.level for logger in loggers]
+    for logger in loggers:
+        logger.setLevel(logging.CRITICAL)
+    try:
+        with contextlib.ExitStack() as stack:
+            # Its usage statistics would import MLflow and W&B, which takes seconds. A Ray without them is as good.
+            with contextlib.suppress(ImportError):
+                stack.enter_context(ray_internals.NAMES.replace("tag_callbacks", lambda *_, **__: None))
+            yield
+    finally:
+        for logger, level in zip(loggers, levels, strict=True):
+            logger.setLevel(level)
+
+
+@contextlib.contextmanager
+def _tune_options(definition: SweepDefinition) -> Iterator[None]:
+    """Set the options that Ray Tune reads from the environment."""
+    options = {"RAY_AIR_NEW_OUTPUT": "0", "RAY_CHDIR_TO_TRIAL_DIR": "0"}
+    # Without this option, a search has one trial that waits for room.
+    if not definition.initial_points and _PENDING not in os.environ:
+        options[_PENDING] = str(definition.block.concurrent or definition.block.sample_count)
+    elif definition.sampler and _PENDING not in os.environ:
+        options[_PENDING] = str(definition.block.concurrent or MOST_PROCESSES)
+    before = {name: os.environ[name] for name in options if name in os.environ}
+    os.environ.update(options)
+    try:
+        yield
+    finally:
+        for name in options:
+            os.environ.pop(name, None)
+        os.environ.update(before)
+
+
+def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, Any]]:
+    """The last result of each trial whose runs have all ended, by its identity."""
+    results = {}
+    for trial, runs in group_by_trial(run for run in kept if run.status != "failed").items():
+        groups = (
+            [[run] for run in runs]
+            if definition.one_trial_per_seed
+            else [runs]
+            if len(runs) >= len(definition.seeds)
+            else []
+        )
+        for group in groups:
+            number = -1 if definition.block.is_proposed else trial
+            seeds = ",".join(str(run.seed) for run in sorted(group, key=lambda run: run.seed))
+            point = {"trial": number, "seeds": seeds} | group[0].values
+            results[identity(point)] = _last_result(definition, group)
+    return results
+
+
+def _partial_rows(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[int, list[Any]]]:
+    """For each configuration whose seeds train together but have not all ended, the metrics of those that have."""
+    if definition.one_trial_per_seed or definition.uses_pbt:
+        return {}
+    groups = group_by_trial(run for run in kept if run.status in ("finished", "diverged")).values()
+    partial = [runs for runs in groups if len(runs) < len(definition.seeds)]
+    return {
+        json.dumps(runs[0].values, sort_keys=True): {run.seed: run.rows for run in runs} for runs in partial
+    }
+
+
+def _last_result(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]:
+    """The last result of a trial, from its runs."""
+    curves = [run.rows for run in runs]
+    round = max(run.round for run in runs)
+    statuses = {run.status for run in runs}
+    status = next(status for status in ("diverged", "stopped", "finished") if status in statuses)
+    return {
+        "values": runs[0].values,
+        "round": round,
+        "objective": worst(definition) if status == "diverged" else objective(curves, definition),
+        **({JUDGED: scheduler_values(curves, definition, status, round)} if definition.scheduler else {}),
+        "loss": math.fsum(number(run.rows[-1], "loss") for run in runs) / len(runs),
+        "status": "known",
+        "done": True,
+        "rows": "{}",
+        "whole": False,
+        "history": "[]",
+        "warnings": "[]",
+    }

@@ -1,0 +1,69 @@
+"""What the two kinds of trial have in common: their point and their process."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from raysim._actors.cluster.driver_node import DriverNode
+from raysim._coordinator.preparation.preparation_cache import Reuse
+from raysim._core.placement import Placement
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.hardware_description import Hardware
+
+if TYPE_CHECKING:
+    from ..sweeps.definition import SweepDefinition
+    from ..sweeps.run_lengths import RunLengths
+
+NOT_VALUES = ("trial", "seeds", "stack", "stack_values")
+Units = list[dict[str, Any]]
+"""The points of some trials; see ``SweepTrial``."""
+
+
+@dataclass(frozen=True)
+class TrialContext:
+    """What the trials in a process share.
+
+    Args:
+        definition: the sweep.
+        hardware: what its runs train on.
+        driver: the node with the sweep's folder and the data.
+        reuse: the data and networks of the last runs.
+        lengths: the rounds that runs have within a budget.
+    """
+
+    definition: SweepDefinition
+    hardware: Hardware
+    driver: DriverNode
+    reuse: Reuse
+    lengths: RunLengths
+
+    def simulation(self, values: dict[str, Any], seed: int) -> Simulation:
+        """Return the experiment of a run."""
+        with self.driver.read_data_there():  # a pilot run must not wait for resources that this trial holds
+            experiment = self.lengths.planned_run(values, seed, Placement())
+        return self.hardware.place_run(experiment)
+
+
+def values_of(point: dict[str, Any]) -> dict[str, Any]:
+    """Return the coded values of a trial's configuration."""
+    return {path: value for path, value in point.items() if path not in NOT_VALUES}
+
+
+def members_of(point: dict[str, Any]) -> list[int]:
+    """Return the numbers of the configurations in a stack; [] if the trial is none."""
+    return [int(number) for number in point["stack"].split(",")] if "stack" in point else []
+
+
+def member_values(point: dict[str, Any], definition: SweepDefinition) -> dict[int, dict[str, Any]]:
+    """Return the coded values of the configurations in a stack, by their numbers."""
+    if "stack_values" in point:
+        return dict(zip(members_of(point), json.loads(point["stack_values"]), strict=True))
+    return {number: definition.initial_points[number] for number in members_of(point)}
+
+
+def identity(point: dict[str, Any]) -> str:
+    """Return a trial's identity, which is stable across restarts."""
+    trial = point.get("trial", -1)
+    return f"{trial}/{point['seeds']}" if trial >= 0 else json.dumps(values_of(point))

@@ -1,0 +1,322 @@
+"""Resume a sweep, possibly a changed one. A stored run counts if and only if its experiment's record is the same."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import warnings
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from raysim._core.interfaces import DataError
+from raysim._core.plugin import ConfigError
+from raysim._core.user_code.fingerprint import but_for_module_names
+from raysim._core.user_code.record_comparison import describe_changes
+from raysim._core.warning_categories import PerformanceWarning
+from raysim._experiment import config
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.digests import Digests
+from raysim._experiment.storage.result_matching import CodeChange, DataChange, ExperimentRecord
+from raysim._jobs.study.variants import StaleRuns
+from raysim._report.units import count_text
+
+from ..legacy import studies as earlier_studies, sweeps as earlier_sweeps
+from ..search import spaces
+from ..search.stages import StagedSearch
+from ..sweeps.definition import SweepDefinition
+from .run_records import Run, ended_together, group_by_trial
+from .stored_sweep import StoredSweep
+from .sweep_folder import SHORTER
+
+Point = dict[str, Any]
+
+
+class Records:
+    """The records of a sweep's configurations.
+
+    Args:
+        definition: the sweep.
+        digests: those that are known already.
+    """
+
+    def __init__(self, definition: SweepDefinition, digests: Digests | None = None) -> None:
+        self.definition = definition
+        self.digests = digests or Digests()
+        self._known: dict[str, ExperimentRecord | None] = {}
+
+    def of_point(self, point: Point, built: Simulation | None = None) -> ExperimentRecord | None:
+        """Return the record of a configuration, with seed 0; None if it cannot be built, or lacks its files.
+
+        A caller that has ``built`` that experiment saves building it again.
+        """
+        name = json.dumps(point)
+        if name not in self._known:
+            try:
+                built = built or self.definition.simulation(point, 0)
+                self._known[name] = ExperimentRecord.of(built, self.digests)
+            except (ConfigError, DataError):
+                self._known[name] = None
+        return self._known[name]
+
+    def of_run(self, run: Run) -> ExperimentRecord | None:
+        """Return the record of the configuration that a run began with."""
+        return self.of_point(
+            self.definition.initial_points[run.trial] if self.definition.uses_pbt else run.values
+        )
+
+    def digest(self) -> str:
+        """Return a digest of all known configurations. Call it before they run, which may change the user's objects."""
+        records = map(self.of_point, self.definition.known_points())
+        return hashlib.sha256("".join(record.key for record in records if record).encode()).hexdigest()
+
+
+def match_stored_runs(
+    there: str,
+    text: str,
+    search: StagedSearch,
+    runs: list[Run],
+    folder: Path | str,
+    records: Records | None = None,
+) -> list[Run] | None:
+    """Return a recorded sweep's runs, matched to the new configurations; None if the folder can stay as is.
+
+    Runs are renumbered by the new configurations. A run that is not needed gets a negative number and is kept, since a
+    later change may need it again.
+
+    Args:
+        there: the recorded sweep.yaml.
+        text: sweep.yaml of the new sweep.
+        search: that of the new sweep, in its first stage. It goes on as far as the runs take it.
+        runs: runs that have ended.
+        folder: the sweep's folder.
+        records: those of the new sweep.
+
+    Raises:
+        ConfigError: a difference affects every run; the message has its path and both values.
+    """
+    definition = search.definition
+    earlier_studies.keep_lengths(definition, runs, folder)
+    records = records or Records(definition)
+    stored = StoredSweep(there, text, definition, folder)
+    changes = earlier_sweeps.without_misread(stored.changes(records.digests), stored, runs)
+    changes = [change for change in changes if not _is_overwritten(change, stored)]
+    changes = earlier_studies.without_evaluations(changes, runs)
+    longer = _require_same(changes, stored)
+    ended = [run for run in runs if run.status != "failed"]
+    if stored.old is not None:
+        earlier_sweeps.warn_of_wrong_table(stored.old, [run for run in runs if run.trial >= 0], folder)
+    if definition.uses_pbt or (stored.old and stored.old.uses_pbt):
+        _require_same_pbt([*changes, *stored.block_changes()], ended, records, folder)
+        return None
+    is_reranked = earlier_sweeps.warn_of_other_metric(stored)
+    ended = earlier_sweeps.with_records(ended, stored, changes, records.digests)
+    ranks_alike = stored.ranks_alike() and not is_reranked
+    if not (changes or is_reranked) and stored.searches_alike():
+        search.restore_trials(runs, stored.has_same_budget())
+    while True:
+        placed = _renumber_runs(ended, search, records, ranks_alike)
+        search.resume(placed)
+        if not search.advance():
+            break
+    if longer:
+        warnings.warn(
+            f"In {folder}, {longer}: finished runs start again, because a sweep keeps no models. {SHORTER} has their "
+            "metrics so far.",
+            PerformanceWarning,
+            stacklevel=2,
+        )
+        return [run for run in placed if run.trial >= 0]
+    _warn_of_repeated(ended, placed, search, records, folder)
+    is_same_sweep = not (changes or stored.block_changes() or is_reranked)
+    return None if is_same_sweep and _values_by_run(placed) == _values_by_run(ended) else placed
+
+
+def _values_by_run(runs: list[Run]) -> dict[tuple[int, int], str]:
+    return {run.key: json.dumps(run.values) for run in runs if run.trial >= 0}
+
+
+# ---- changes of the whole sweep ------------------------------------------------------------------------------------
+
+
+def _is_overwritten(change: config.Difference, stored: StoredSweep) -> bool:
+    """Return whether both sweeps put numbers of their own in the place of a number that has changed."""
+    both = (
+        change.path in stored.new.spaces
+        and stored.stored_block is not None
+        and change.path in stored.stored_block.over
+    )
+    return both and all(isinstance(value, (int, float)) for value in (change.was, change.now))
+
+
+def _is_varied(change: config.Difference, varied: set[str]) -> bool:
+    """Return whether the sweep varies the changed field, so that some runs may not depend on the change."""
+    path = change.path.replace("[", ".").replace("]", "")
+    if isinstance(change, DataChange):
+        return any(f"{other}.".startswith(f"{path}.") for other in varied)
+    return any(f"{path}.".startswith(f"{other}.") for other in varied)
+
+
+def _require_same(changes: list[config.Difference], stored: StoredSweep) -> str:
+    """Refuse a change that invalidates all runs, as a likely mistake. Return a text on added rounds, or ""."""
+    longer = ""
+    folder = stored.folder
+    for change in (change for change in changes if not _is_varied(change, stored.varied_fields)):
+        if change.path == "rounds" and isinstance(change.was, int) and change.was < change.now:
+            longer = str(change)
+        elif isinstance(change, DataChange):
+            raise ConfigError(
+                f"The data files of the sweep in {folder} have changed since it started. Restore them, or choose "
+                "another --folder."
+            )
+        elif isinstance(change, CodeChange):
+            raise StaleRuns(
+                f"The code of {change.path}, or something that it uses, has changed since the sweep in {folder} "
+                f"started{describe_changes(str(change.was), change.now)}.",
+                "Restore it, or choose another --folder.",
+            )
+        else:
+            raise StaleRuns(
+                f"{folder} holds another sweep: {change}, so none of its runs fits.",
+                "Undo the change; start again with --fresh; or choose another --folder.",
+            )
+    return longer
+
+
+def _require_same_pbt(
+    changes: list[config.Difference], runs: list[Run], records: Records, folder: Path | str
+) -> None:
+    """Refuse any change of a sweep whose trials continue from each other's models."""
+    for run in () if changes else runs:
+        record = records.of_run(run)
+        if run.record and record and key_of(run) not in record.keys:
+            changes = changes or _describe_difference(
+                run, records.definition.initial_points[run.trial], records
+            )
+    if changes:
+        change = "the values in over differ" if changes[0].path == "over" else changes[0]
+        raise ConfigError(
+            f"The sweep in {folder} differs: {change}. The scheduler pbt trains all configurations together, so they "
+            "cannot be changed later. Choose another --folder."
+        )
+
+
+# ---- runs ----------------------------------------------------------------------------------------------------------
+
+
+def key_of(run: Run) -> str | None:
+    """Return the key of a run's record; None if it has none."""
+    return ExperimentRecord(**run.record).key if run.record else None
+
+
+def _points_for(runs: list[Run], search: StagedSearch) -> Sequence[Point]:
+    """The sweep's configurations; for a search, those of the stored runs that it could have drawn."""
+    if search.points:
+        return search.points
+    definition = search.definition
+    in_order = sorted(runs, key=lambda run: (run.trial < 0, run.trial))
+    inside = (run.values for run in in_order if spaces.holds(definition.spaces, run.values))
+    points = ({path: values[path] for path in definition.spaces} for values in inside)
+    return list({json.dumps(point): point for point in points}.values())
+
+
+def _numbers_by_key(
+    points: Sequence[Point], runs: list[Run], search: StagedSearch, records: Records
+) -> dict[str, list[int]]:
+    """The configurations that have each record, under any name that the user's script may have had."""
+    numbers: dict[str, list[int]] = {}
+
+    def find_others() -> list[Run]:
+        current = Records(records.definition, records.digests.with_new_prints()) if numbers else records
+        for number, record in enumerate(map(current.of_point, points)):
+            for key in record.keys if record else ():
+                if number not in numbers.setdefault(key, []):
+                    numbers[key].append(number)
+        return [run for run in runs if run.record and key_of(run) not in numbers]
+
+    experiments = search.definition.known_experiments(search.points)
+    parts = (part for each in experiments for part in config.own_parts(each))
+    but_for_module_names(find_others, (part.thing for part in parts))
+    return numbers
+
+
+def _renumber_runs(runs: list[Run], search: StagedSearch, records: Records, ranks_alike: bool) -> list[Run]:
+    """Give each run the number and the values of a configuration with its record, or else a negative number."""
+    definition = records.definition
+    points = _points_for(runs, search)
+    numbers = _numbers_by_key(points, runs, search, records)
+    due = set(search.due) if definition.sampler else None
+    placed: dict[tuple[int, int], Run] = {}
+    aside: dict[tuple[str, int], Run] = {}
+    for run in sorted(runs, key=lambda run: run.trial < 0):
+        if run.status == "stopped" and not ranks_alike:
+            continue
+        key = key_of(run)
+        free = [number for number in numbers.get(key or "", ()) if (number, run.seed) not in placed]
+        free = [number for number in free if due is None or (number, run.seed) in due]
+        if free and (due or run.seed in definition.seeds):
+            number = next((number for number in free if points[number] == run.values), free[0])
+            placed[number, run.seed] = replace(
+                run,
+                trial=number,
+                values=points[number],
+                is_refinement=search.is_refinement((number, run.seed)),
+            )
+        elif key:
+            aside.setdefault((key, run.seed), run)
+    # A scheduler judges the mean over seeds, so a stopped trial is kept only if all its seeds stopped together.
+    groups = group_by_trial(placed.values())
+    whole = {
+        n for n, group in groups.items() if len(group) == len(definition.seeds) and ended_together(group)
+    }
+    counting = [run for run in placed.values() if run.status != "stopped" or run.trial in whole]
+    counting = [
+        run for run in counting if not earlier_sweeps.was_stopped_blindly(run, definition.block.metric)
+    ]
+    return [*counting, *(replace(run, trial=-1 - i) for i, run in enumerate(aside.values()))]
+
+
+def _describe_difference(run: Run, point: Point, records: Records) -> list[config.Difference]:
+    """Return how a configuration's experiment differs from that of a run."""
+    if run.record is None:
+        return []
+    try:
+        experiment = records.definition.simulation(point, 0)
+        return ExperimentRecord(**run.record).differences(experiment, digests=records.digests)
+    except (ConfigError, DataError):
+        return [DataChange("data", None, None)]
+
+
+def _values_and_seed(run: Run) -> tuple[str, int]:
+    return json.dumps(run.values, sort_keys=True), run.seed
+
+
+def _warn_of_repeated(
+    before: list[Run], placed: list[Run], search: StagedSearch, records: Records, folder: Path | str
+) -> None:
+    """Warn of runs that are repeated although the sweep still has their values."""
+    definition = records.definition
+    wanted = {json.dumps(point, sort_keys=True) for point in _points_for(before, search)}
+    kept = {_values_and_seed(run) for run in placed if run.trial >= 0}
+    counted_before = [run for run in before if run.trial >= 0 and run.status != "stopped"]
+    repeated = [
+        run for run in counted_before if _values_and_seed(run)[0] in wanted and run.seed in definition.seeds
+    ]
+    repeated = [run for run in repeated if _values_and_seed(run) not in kept]
+    if definition.sampler:  # runs that are not due yet are kept
+        keys = {key_of(run) for run in placed if run.trial >= 0}
+        repeated = [
+            run
+            for run in repeated
+            if key_of(run) not in keys and _describe_difference(run, run.values, records)
+        ]
+    if repeated:
+        first = repeated[0]
+        why = next(map(str, _describe_difference(first, first.values, records)), "its experiment has changed")
+        warnings.warn(
+            f"The sweep in {folder} repeats {count_text(len(repeated), 'run')}. "
+            f"For {spaces.label(first.values)}, {why}.",
+            PerformanceWarning,
+            stacklevel=3,
+        )

@@ -1,0 +1,385 @@
+"""A cache of runs on disk: a repeated command continues after an interruption, and runs only what is new."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from pathlib import Path
+
+import pandas as pd
+import pyarrow as pa
+import pyarrow.parquet as pq
+from pyarrow import ArrowException
+
+from raysim._actors.snapshot.snapshot import as_job
+from raysim._coordinator.legacy.reused_runs import (
+    may_be_wrong,
+    ran_as_written,
+    warn_of_other_clients,
+    warn_of_reused,
+)
+from raysim._coordinator.run_folder.writer import storable
+from raysim._core.files.file_paths import paths, with_paths
+from raysim._core.placement import Placement
+from raysim._core.plugin import ConfigError
+from raysim._core.user_code.code_header import without_folders
+from raysim._core.user_code.record_comparison import without_accepted, without_uses
+from raysim._experiment import config
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import file_io, folder_lock, provenance
+from raysim._experiment.storage.digests import READ_BY, Digests
+from raysim._experiment.storage.field_effects import NO_NUMBER, with_defaults
+from raysim._experiment.storage.manifest import FORMAT, file_digest
+from raysim._experiment.storage.moved_files import with_moved_paths
+from raysim._jobs.event_reporting import notify, report, report_job, report_start
+from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.runner import Runner
+from raysim._jobs.searches import Search, run_searches
+from raysim._jobs.trial_checkpoints import remove_checkpoints
+from raysim._report.job_events import PhaseChanged, Planned, RunsEnded
+from raysim._report.tables import has_diverged
+
+from ..legacy.released_fields import OF_FORMAT_1, OF_FORMAT_2, written_then
+from ..legacy.runs import EarlierRuns
+from ..vectorised.eligibility import stackable_groups
+from ..vectorised.stack_runs import Outcome, PlannedRun, Store, metrics_of, run_stack
+from .sweep_folder import IN_DATA_LINE, OWNERS
+
+DIGITS = 16  # length of a digest in a file's name
+_TEXT = b"raysim.experiment"
+"""Metadata key under which a file stores its experiment, for later releases to read."""
+_FORMAT = b"raysim.format"
+"""Metadata key for ``manifest.FORMAT``. Files without it are of format 3 or earlier."""
+_DEVICE = b"raysim.device"
+_SINCE_FORMAT_6 = ("own data", "model files")
+"""Digests that releases up to format 5 did not store."""
+_NAME = re.compile(r"[0-9a-f]{24}(-[0-9a-f]{16})?\.(parquet|part)")
+
+
+class RunCache:
+    """Metrics of finished runs by their experiments.
+
+    A search depends only on the metrics it sees, so nothing else is stored: repeated with the same experiment it takes
+    the same steps, and with another value or seed it finds the runs that it has in common.
+
+    Args:
+        folder: folder in which ``tried`` has a Parquet file for each run; None stores nothing.
+        fresh: remove earlier runs first.
+        tell: gets the lines of the jobs that ``run_all`` and papers start.
+        shown: the folder's name in messages, if it is the working folder of a URL.
+        upload: called when runs have been written.
+        progress: whether those jobs show their progress, as for a study.
+
+    Raises:
+        ConfigError: the folder cannot be written, or holds other files.
+    """
+
+    def __init__(
+        self,
+        folder: Path | None,
+        fresh: bool = False,
+        tell: Callable[[str], object] | None = None,
+        shown: Path | str | None = None,
+        upload: Callable[[], object] = lambda: None,
+        progress: bool | None = False,
+    ) -> None:
+        self.progress = progress
+        self._upload = upload
+        self.folder, self.found, self.fresh, self.tell = folder and folder / "tried", 0, fresh, tell
+        self._digests = Digests()
+        self._others: dict[str, list[Path]] | None = None
+        self._unread = True  # whether some files lack their experiment's text, as those of early releases do
+        self.shown = shown or folder
+        self._earlier = EarlierRuns(f"The folder {self.shown}")
+        self._has_warned = False
+        if self.folder is None:
+            return
+        if self.folder.exists():
+            names = [name for name in file_io.entries(self.folder) if not folder_lock.is_system_file(name)]
+            theirs = [name for name in names if not _is_cache_file(name)]
+            if theirs and len(theirs) == len(names):
+                raise ConfigError(
+                    f"{folder_lock.not_empty(self.folder, theirs)} Choose another with --folder."
+                )
+        else:
+            folder_lock.require_root(self.folder.parent)
+        try:
+            self.folder.mkdir(parents=True, exist_ok=True)
+            if fresh:
+                remove_checkpoints(self.folder)
+            for file in self.folder.glob("*.parquet") if fresh else ():
+                if _is_cache_file(file.name):
+                    file.unlink()
+        except OSError as error:
+            raise self._storage_error(error) from None
+
+    @as_job
+    def run_all(self, simulations: Sequence[Simulation], labels: Sequence[str] = ()) -> list[pd.DataFrame]:
+        """Return the metrics of experiments, in order, from a job of their own; see ``outcomes``."""
+        found: dict[int, Outcome] = {}
+        labels = labels or ["all"] * len(simulations)
+
+        def search_of(place: Placement) -> Search:
+            own = {i: each for i, each in enumerate(simulations) if each.placement == place}
+            runs = list(own.values())
+            work = ManyRuns(place, ([each] for each in runs), len(runs), began_on=self.device())
+            train = functools.partial(self.outcomes, runs, labels=[labels[i] for i in own])
+            return Search(work, lambda runner: found.update(zip(own, train(runner), strict=True)))
+
+        with report_job("paper", "", self.progress, self.tell):
+            for label, number in Counter(labels).items():
+                report(Planned(label, number))
+                report(PhaseChanged(label, "comparing"))
+            report_start(None)
+            run_searches(map(search_of, dict.fromkeys(each.placement for each in simulations)))
+        self.tidy()
+        return [metrics_of(found[i]) for i in range(len(simulations))]
+
+    def outcomes(
+        self,
+        simulations: Sequence[Simulation],
+        runner: Runner,
+        may_stack: bool = True,
+        may_divide: bool = False,
+        labels: Sequence[str] | str = "",
+    ) -> list[Outcome]:
+        """Return the metrics or the error of each experiment, in order. Only those without stored metrics run.
+
+        Args:
+            simulations: the experiments.
+            runner: that of the job.
+            may_stack: False to train each alone.
+            may_divide: as for ``run_stack``.
+            labels: the method of each experiment, or of all, in the job's progress.
+
+        Raises:
+            ConfigError: an experiment exists only in Python and cannot be stored, or the disk is full.
+        """
+        texts = [self._text(each) if self.folder else "" for each in simulations]
+        kept = self._cached_files() if self.folder else {}
+        read = {i: self._read(texts[i], each, kept) for i, each in enumerate(simulations) if self.folder}
+        found: dict[int, Outcome] = {i: table for i, table in read.items() if table is not None}
+        if found and not self.found:
+            notify(f"Some runs are taken from {self.shown}; --fresh repeats them.")
+        self.found += len(found)
+        if isinstance(labels, str):
+            labels = [labels] * len(simulations)
+        for i in found:
+            report(RunsEnded(labels[i], "reused"))
+
+        def keep(ended: dict[int, Outcome], _: float) -> None:
+            found.update(ended)
+            tables = {texts[i]: each for i, each in ended.items() if isinstance(each, pd.DataFrame)}
+            if self.folder:
+                self._write(tables, runner.hardware.device_of(simulations[0].placement))
+            for i, each in ended.items():
+                report(RunsEnded(labels[i], _status_of(each)))
+
+        # Equal experiments may train side by side, so each needs its own checkpoint.
+        identities = [text + "\n" * texts[:i].count(text) for i, text in enumerate(texts)]
+        left = [PlannedRun(i, each, identities[i]) for i, each in enumerate(simulations) if i not in found]
+        stacks = [[run] for run in left]
+        if may_stack:
+            groups = stackable_groups([run.simulation for run in left])
+            stacks = [[left[i] for i in group] for group, _ in groups]
+        store = Store(keep, self.folder)
+        runner.each(lambda stack: run_stack(runner, stack, store, may_divide=may_divide), stacks)
+        return [found[i] for i in range(len(simulations))]
+
+    def device(self) -> str:
+        """Return the kind of device that a stored run has trained on; "" if none says so."""
+        for file in self.folder.glob("*.parquet") if self.folder else ():
+            with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
+                return (pq.read_schema(file).metadata or {}).get(_DEVICE, b"").decode()
+        return ""
+
+    def tidy(self) -> None:
+        """Delete the checkpoints that a job has not needed."""
+        if self.folder:
+            remove_checkpoints(self.folder)
+
+    def has(self, simulations: Sequence[Simulation]) -> bool:
+        """Return whether all these experiments have stored runs."""
+        kept = self._cached_files()
+        return all(self._read(self._text(each), each, kept) is not None for each in simulations)
+
+    def texts_of_release_6(self) -> Iterator[str]:
+        """Yield the experiments of the runs that releases up to format 6 have stored with them, the oldest first."""
+        for file in (
+            sorted(self.folder.glob("*.parquet"), key=lambda f: f.stat().st_mtime_ns) if self.folder else ()
+        ):
+            with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
+                if ran_as_written(_format_of(file)):
+                    yield (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
+
+    def was_begun_as_written(self, also_before_format_6: bool) -> bool:
+        """Return whether the folder has runs of a release that chose on test examples, and planned no lengths."""
+        for file in self.folder.glob("*.parquet") if self.folder else ():
+            with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
+                format = _format_of(file)
+                if ran_as_written(format) and (also_before_format_6 or not ran_as_written(format + 1)):
+                    return True
+        return False
+
+    def _text(self, simulation: Simulation) -> str:
+        """The experiment's record as YAML: all fields that change numbers, with digests of code and data."""
+        hidden = config.opaque(simulation)
+        if hidden:
+            raise ConfigError(
+                f"Runs cannot be stored: {', '.join(hidden)} exists only in Python and could not be recognised later. "
+                "Leave out the folder."
+            )
+        text = provenance.experiment_text(_without_paths(with_defaults(simulation, NO_NUMBER)))
+        return without_folders(text) + self._digest_lines(simulation, READ_BY)
+
+    def _digest_lines(self, simulation: Simulation, names: Collection[str]) -> str:
+        digests = self._digests.of_inputs(simulation)
+        return "".join(f"# {name} {digest}\n" for name, digest in digests.items() if name in names)
+
+    def _cached_files(self) -> dict[str, list[Path]]:
+        """Files with metrics by the first part of their names."""
+        assert self.folder is not None
+        kept: dict[str, list[Path]] = {}
+        for file in self.folder.glob("*.parquet"):
+            kept.setdefault(file.stem.partition("-")[0], []).append(file)
+        return kept
+
+    def _read(self, text: str, simulation: Simulation, kept: dict[str, list[Path]]) -> pd.DataFrame | None:
+        """The metrics of an experiment, if this or an earlier release has run it."""
+        if self._others is None and _name(text) not in kept:
+            files = [file for files in kept.values() for file in files]
+            self._others = _read_again(files, self.folder or "")
+            self._unread = len(files) > sum(map(len, self._others.values()))
+        fewer = _without_lines(without_uses(text), _SINCE_FORMAT_6)
+        texts = dict.fromkeys(
+            (without_accepted(text), without_uses(text), fewer, _with_paths(fewer, simulation))
+        )
+        others = [file for each in texts for file in (self._others or {}).get(each, [])]
+        for file in [*kept.get(_name(text), []), *kept.get(_name(without_uses(text)), []), *others]:
+            if (table := self._read_cached(file, simulation)) is not None:
+                return table
+        if not self._unread:
+            return None
+        earlier = (file for name in self._earlier_names(simulation) for file in kept.get(name, []))
+        return next(
+            (table for file in earlier if (table := self._read_cached(file, simulation)) is not None), None
+        )
+
+    def _read_cached(self, file: Path, simulation: Simulation) -> pd.DataFrame | None:
+        """The metrics in a file, with a warning if an earlier release computed them wrongly; None if it is damaged."""
+        table = _metrics(file)
+        if table is None:
+            return None
+        format = _format_of(file)
+        if not format:
+            self._earlier.warn_if_wrong(simulation)
+        if ran_as_written(format) and not self._has_warned:  # a probe's runs differ only in sizes
+            self._has_warned = True
+            warn_of_reused(self._earlier.where, [simulation] if may_be_wrong(format) else [])
+            warn_of_other_clients(self._earlier.where, simulation)
+        return table
+
+    def _earlier_names(self, simulation: Simulation) -> Iterator[str]:
+        """Names that formats 1 and 2 gave to an experiment's file."""
+        plain = simulation.replaced(name="", placement=Placement())
+        code = without_uses(without_folders(provenance.own_code(plain)))
+        then = config.write_yaml(written_then(plain, OF_FORMAT_2))
+        yield _name(f"raysim 0.1.0\n{code}{then}{self._digest_lines(simulation, IN_DATA_LINE)}")
+        plain = plain.replaced(placement=Placement(threads=1))
+        yield _name(f"raysim 0.1.0\n{config.write_yaml(written_then(plain, OF_FORMAT_1))}")
+
+    def _write(self, tables: dict[str, pd.DataFrame], device: str) -> None:
+        """Write metrics by their experiments' texts. The files appear together, each with a digest in its name."""
+        assert self.folder is not None
+        parts = [self.folder / f"{_name(text)}.part" for text in tables]
+        try:
+            for part, (text, table) in zip(parts, tables.items(), strict=True):
+                written = pa.Table.from_pandas(storable(table), preserve_index=False)
+                metadata = {_TEXT: text.encode(), _FORMAT: b"%d" % FORMAT, _DEVICE: device.encode()}
+                pq.write_table(
+                    written.replace_schema_metadata((written.schema.metadata or {}) | metadata), part
+                )
+            for part, digest in [(part, file_digest(part)[:DIGITS]) for part in parts]:
+                part.replace(part.with_name(f"{part.stem}-{digest}.parquet"))
+        except OSError as error:
+            for part in parts:
+                part.unlink(missing_ok=True)
+            raise self._storage_error(error) from None
+        with contextlib.suppress(OSError):  # it is tried again, and reported at the end
+            self._upload()
+
+    def _storage_error(self, error: OSError) -> ConfigError:
+        return ConfigError(
+            f"Runs cannot be stored in {self.folder}: {error.strerror or error}. Free some disk space, or choose "
+            "another --folder."
+        )
+
+
+def _format_of(file: Path) -> int:
+    return int((pq.read_schema(file).metadata or {}).get(_FORMAT, 0))
+
+
+def _is_cache_file(name: str) -> bool:
+    return _NAME.fullmatch(name) is not None
+
+
+def _name(text: str) -> str:
+    """The first part of a file's name."""
+    return hashlib.sha256(text.encode()).hexdigest()[:24]
+
+
+def _without_paths(simulation: Simulation) -> Simulation:
+    """The experiment with the names of its data files in place of their paths: digests identify them."""
+    files = provenance.data_paths(simulation)
+    return with_paths(simulation, lambda path: (Path(path).name or path) if path in files else path)
+
+
+def _without_lines(text: str, digests: Collection[str]) -> str:
+    """The text without the comments that hold these digests."""
+    prefixes = tuple(f"# {name} " for name in digests)
+    return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(prefixes))
+
+
+def _with_paths(text: str, simulation: Simulation) -> str:
+    """The text for files of earlier releases, which have no digest of the owners, so that the paths must agree."""
+    return text.partition(OWNERS)[0] + "".join(paths(simulation.data))
+
+
+def _read_again(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
+    """Index the files by this release's text of their experiments, which other releases may write differently."""
+    by_text: dict[str, list[Path]] = {}
+    for file in files:
+        with contextlib.suppress(OSError, ArrowException, ConfigError, UnicodeDecodeError):
+            text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
+            comments = [line for line in text.splitlines(keepends=True) if line.startswith("#")]
+            code = _without_lines("".join(comments), READ_BY).splitlines(keepends=True)
+            if text:
+                simulation = with_defaults(Simulation.from_yaml(text), NO_NUMBER)
+                again = (
+                    "".join(code) + config.dump(_without_paths(simulation)) + "".join(comments[len(code) :])
+                )
+                key = again if OWNERS in again else _with_paths(again, with_moved_paths(simulation, folder))
+                by_text.setdefault(without_accepted(key), []).append(file)
+    return by_text
+
+
+def _metrics(file: Path) -> pd.DataFrame | None:
+    """Stored metrics; None if the file is damaged."""
+    _, dash, digest = file.stem.partition("-")  # format 1 wrote no digest
+    try:
+        if dash and file_digest(file)[:DIGITS] != digest:
+            return None
+        table = pd.read_parquet(file)
+    except (OSError, MemoryError, ValueError, TypeError, KeyError, ArrowException):
+        return None
+    return table if "round" in table and {"loss", "bits_up"} & set(table) else None
+
+
+def _status_of(outcome: Outcome) -> str:
+    if isinstance(outcome, Exception):
+        return "failed"
+    return "diverged" if has_diverged(outcome) else "finished"

@@ -1,0 +1,233 @@
+"""Runs of a sweep: their storage format, and their values of a metric."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, field, fields
+from typing import Any
+
+import numpy as np
+from pydantic import TypeAdapter, ValidationError
+
+from raysim._core.plugin import ConfigError
+from raysim._exchange.evaluation.evaluation import Evaluation
+from raysim._experiment.storage.manifest import FORMAT, Damaged, parse_json, trial_digest
+from raysim._report.run_scoring import (
+    At,
+    Row,
+    best_rows,
+    deciding_rows,
+    has_diverged,
+    mean_of,
+    rows_of as rows_of,
+    target_of,
+    value_of_run as value_of_run,
+)
+from raysim._report.units import Mode, direction, label, with_unit
+
+
+@dataclass
+class Run:
+    """One run of a configuration.
+
+    Args:
+        trial: number of the configuration.
+        seed: seed of the run.
+        values: coded values by field.
+        status: "finished", "diverged", "stopped" (by the scheduler) or "failed", which is run again.
+        rows: metrics, a mapping for each evaluated round.
+        seconds: duration; runs that trained together share theirs.
+        error: traceback if it failed.
+        history: [round, values] for each phase, if the values changed during the run.
+        data: digest of its data files, if a release up to format 5 made it in a sweep that varies the data.
+        format: identifies the release that made the run: see ``manifest.FORMAT``.
+        record: its whole experiment but for the seed, as ``ExperimentRecord.to_json``; None up to 0.5.0.
+        device: "cpu" or "cuda"; "" in sweeps that an earlier release began, whose runs each chose their own.
+        length: the rounds within its budget, for which its noise and schedules were planned; None if they were not.
+        is_refinement: a noisy search made it after the runs of its finalists.
+    """
+
+    trial: int
+    seed: int
+    values: dict[str, Any]
+    status: str
+    rows: list[dict[str, Any]] = field(default_factory=list)
+    seconds: float = 0.0
+    error: str = ""
+    history: list[Any] = field(default_factory=list)
+    data: str | None = None
+    format: int = FORMAT
+    record: dict[str, Any] | None = None
+    device: str = ""
+    length: int | None = None
+    is_refinement: bool = False
+
+    @property
+    def key(self) -> tuple[int, int]:
+        """Identifies the run in its sweep."""
+        return self.trial, self.seed
+
+    @property
+    def round(self) -> int:
+        """The last round with metrics."""
+        return int(self.rows[-1]["round"]) if self.rows else 0
+
+    def value(self, metric: str, mode: str, at: At) -> float:
+        """Return the value of a metric; NaN if it is missing, or if the run diverged or failed.
+
+        Args:
+            metric: a column of the metrics.
+            mode: "min" or "max".
+            at: see ``judging.At``.
+        """
+        return mean_of(self.deciding_rows(metric, mode, at), metric)
+
+    def deciding_rows(self, metric: str, mode: str, at: At) -> list[Row]:
+        """Return the rows whose mean is ``value``."""
+        return (
+            deciding_rows(self.rows, metric, mode, at)
+            if self.status_at(at) in ("finished", "stopped")
+            else []
+        )
+
+    def status_at(self, at: At) -> str:
+        """Return the status that counts for the rank: what happens beyond a budget or a target does not."""
+        is_late = has_diverged(self.rows) and not has_diverged(self.rows, at)
+        return "finished" if is_late and self.status == "diverged" else self.status
+
+
+_RUN = TypeAdapter(Run)
+
+UNRECORDED = 3
+"""The format of a stored run that names none: that of the last release that recorded none, or an earlier one."""
+
+
+def as_line(run: Run, sweep: str) -> str:
+    """Return a run as a line of a file, with a digest of its result.
+
+    Args:
+        run: the run to serialise.
+        sweep: digest of its sweep.
+    """
+    facts = {each.name: getattr(run, each.name) for each in fields(run)} | {"sweep": sweep}
+    return json.dumps(facts | {"digest": trial_digest(facts)})
+
+
+def read(line: str) -> tuple[Run, str | None]:
+    """Read a line of ``as_line``; returns the run and the digest of its sweep, which format 1 did not write.
+
+    Raises:
+        Damaged: the line differs from what was written.
+    """
+    facts = parse_json(line)
+    counts = facts.get("status") != "failed"  # failed runs are run again
+    if counts and ("digest" in facts or "sweep" in facts) and facts.get("digest") != trial_digest(facts):
+        raise Damaged("it was changed after it was written")
+    sweep, _ = facts.pop("sweep", None), facts.pop("digest", None)
+    try:
+        run = _RUN.validate_python({"format": UNRECORDED, **facts})
+    except (ValidationError, TypeError) as error:
+        raise Damaged(f"it is not a run: {str(error).splitlines()[0]}") from None
+    numbers = (int, float, type(None))
+    if any(
+        type(row.get("round")) is not int or not all(type(v) in numbers for v in row.values())
+        for row in run.rows
+    ):
+        raise Damaged("its rows are not metrics")
+    return run, sweep
+
+
+def group_by_trial(runs: Iterable[Run]) -> dict[int, list[Run]]:
+    """Return the runs of each configuration by its number, in the order of their seeds."""
+    groups: dict[int, list[Run]] = {}
+    for run in sorted(runs, key=lambda run: run.key):
+        groups.setdefault(run.trial, []).append(run)
+    return groups
+
+
+def ended_together(runs: list[Run]) -> bool:
+    """Return whether a scheduler stopped all of a configuration's runs at once, or none.
+
+    Their last rounds may still differ by a stop rule, which the rows do not show. Runs that trained together share
+    their time equally, and others do not.
+    """
+    stopped = [run for run in runs if run.status == "stopped"]
+    if not stopped or len({run.round for run in runs}) == 1:
+        return True
+    return all(run.status != "finished" for run in runs) and len({run.seconds for run in stopped}) == 1
+
+
+def nearest(rows: list[dict[str, Any]], target: dict[str, float]) -> float:
+    """Return the value of a target's metric that came nearest to the target; NaN if there is none."""
+    [metric] = target
+    return mean_of(best_rows(rows, metric, direction(metric) or "min"), metric)
+
+
+def status_of(rows: list[dict[str, Any]]) -> str:
+    """Return the status of a run that ended by itself."""
+    return "finished" if rows and not has_diverged(rows) else "diverged"
+
+
+# ---- validation and test examples ------------------------------------------------------------------------------
+
+
+def by_validation(metric: str, evaluation: Evaluation) -> str:
+    """Return the column to select by: the validation metric, if examples are held out."""
+    return evaluation.on_validation(metric)
+
+
+def in_common(metric: str, evaluations: Iterable[Evaluation]) -> str:
+    """Return the column to select by for several experiments.
+
+    Raises:
+        ConfigError: only some of them hold validation examples out.
+    """
+    columns = {by_validation(metric, evaluation) for evaluation in evaluations}
+    if len(columns) > 1:
+        raise ConfigError(
+            "Only some variants hold validation examples out, so they would reach different targets. Give all of them "
+            "the same evaluation.validation."
+        )
+    return next(iter(columns), metric)
+
+
+def paths_of(runs: list[Run], folder: str = "") -> tuple[str, ...]:
+    """Return the names by which a report refers to runs; ``folder`` is their sweep's within the job's."""
+    return tuple(f"{folder}#{run.trial}-{run.seed}" for run in runs)
+
+
+def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evaluation: Evaluation) -> str:
+    """Compare the best configuration's test metric with the result of selecting on the test set.
+
+    Returns:
+        A sentence, or advice to hold examples out; "" if the metric is not measured on examples, or ranked at a target.
+    """
+    test = metric.removeprefix("val_")
+    if not evaluation.is_tested(test):
+        return ""
+    if test == metric:
+        advice = "Hold examples out to choose by: evaluation.validation=0.1"
+        if evaluation.validation:
+            advice = f"For clients, client_{metric.partition('_')[2]} is measured on validation examples too."
+        return f"Chosen on test examples, so the best result is optimistic. {advice}"
+    if target_of(at):
+        return ""
+    by_trial = group_by_trial(runs)
+    whole = {t: group for t, group in by_trial.items() if all(run.status != "stopped" for run in group)}
+    by_trial = whole or by_trial  # as in the table, where the stopped ones rank below
+    most = max(map(len, by_trial.values()))
+    by_trial = {t: group for t, group in by_trial.items() if len(group) == most}  # and those that lack seeds
+    mean = lambda group, of: float(np.mean([of(run) for run in group]))
+    sign = 1 if mode == "max" else -1
+    best = lambda values: max((v for v in values.items() if math.isfinite(v[1])), key=lambda v: sign * v[1])
+    values = {t: mean(group, lambda run: run.value(metric, mode, at)) for t, group in by_trial.items()}
+    tests = {t: mean(group, lambda run: run.value(test, mode, at)) for t, group in by_trial.items()}
+    if not any(map(math.isfinite, values.values())) or not any(map(math.isfinite, tests.values())):
+        return ""
+    chosen = mean(by_trial[best(values)[0]], lambda run: mean_of(run.deciding_rows(metric, mode, at), test))
+    return (
+        f"Chosen by {label(metric)}; its {label(test)} is {with_unit(test, chosen)}. Choosing on the test set would "
+        f"have claimed {with_unit(test, best(tests)[1])}."
+    )

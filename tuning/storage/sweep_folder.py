@@ -1,0 +1,397 @@
+"""The folder of a sweep.
+
+sweep.yaml       the experiment and the block `sweep` with every field
+trials.jsonl     a line for each run with the record of its experiment, written when it ends
+trials.parquet   a row for each run: values, status, metric
+curves.parquet   the metrics of all runs
+shorter.jsonl    the runs that were finished before the sweep got more rounds
+best.yaml        the experiment of the best configuration
+sweep.png        the figure
+progress.json    how far the sweep has come
+report.json      the answer, also as report.txt: see _experiment/storage/report_files.py
+tune/            Ray Tune's own folder, if it was used
+.checkpoints/    without Ray Tune, the state of unfinished runs
+loggers.json     ids of the sweep in loggers
+lock             locked by the process that runs the sweep; has its pid
+owner.json       behind a URL, in place of the lock: see _experiment/storage/url_mirror.py
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import shutil
+import warnings
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from raysim._coordinator.listeners.logger_listener import IDS
+from raysim._core.files.file_systems import StorageError
+from raysim._core.files.folder_names import command
+from raysim._core.files.locks import lock_file
+from raysim._core.plugin import ConfigError
+from raysim._core.warning_categories import InfrastructureWarning
+from raysim._experiment.storage import file_io, folder_lock
+from raysim._experiment.storage.file_io import text, write
+from raysim._experiment.storage.manifest import Damaged
+from raysim._experiment.storage.url_mirror import WorkingFolder, working_folder
+from raysim._jobs import trial_checkpoints
+from raysim._jobs.progress_file import is_progress_file
+
+from .run_records import Run, as_line, read
+
+DATA = "# data "
+"""Prefix of the last line of sweep.yaml, which holds a digest of the data files."""
+IN_DATA_LINE = ("data", "devices", "test sets")
+"""The digests in that line, as far as the experiment has such files."""
+OWNERS = "# owners "
+"""Prefix of the line before it, with a digest of the examples' owners. Releases up to format 4 wrote none."""
+NEXT = "sweep.yaml.next"
+"""The new sweep.yaml, while the folder is being switched to another sweep."""
+VARIANTS = "variants.json"
+"""Marks the folder of a sweep with variants, which holds such a folder for each."""
+LOG = "trials.jsonl"
+SHORTER = "shorter.jsonl"
+"""Finished runs that no longer count, because the sweep was given more rounds."""
+_RESULTS = ("trials.parquet", "curves.parquet", "best.yaml", "sweep.png")
+_WRITTEN = (LOG, "sweep.yaml", NEXT, *_RESULTS, IDS, SHORTER)
+_ASIDE = re.compile(r"(sweep\.yaml|trials\.jsonl|best\.yaml)\.[0-9a-f]{8}\.tmp")
+
+Fitting = Callable[[str, list[Run]], list[Run] | None]
+"""Given a recorded sweep.yaml and its runs, returns those that count in the new sweep; None if both are the same."""
+
+
+class Folder:
+    """Reads and writes the folder of a sweep.
+
+    Args:
+        place: path or URL of the sweep's folder. Methods that write need ``hold_lock`` for a URL.
+    """
+
+    def __init__(self, place: Path | str) -> None:
+        self.place = place
+        self._working = WorkingFolder(place) if isinstance(place, Path) else None
+        self._digest = ""  # of sweep.yaml, which lists every value of a grid, and changes only in ``begin``
+
+    @property
+    def path(self) -> Path:
+        """The folder on this machine."""
+        assert self._working is not None, "a URL has one while it is locked"
+        return self._working.path
+
+    @property
+    def _source(self) -> Path | str:
+        return self.path if self._working else self.place
+
+    @property
+    def _log(self) -> Path:
+        return self.path / LOG
+
+    def _store(self, *names: str) -> None:
+        assert self._working is not None, "it was written to"
+        self._working.store(*names)
+
+    @property
+    def exists(self) -> bool:
+        """True if there is a sweep; sweep.yaml alone may be the user's own file."""
+        if self._working is None:
+            return {"sweep.yaml", LOG} <= set(file_io.entries(self.place))
+        return (self.path / "sweep.yaml").is_file() and self._log.is_file()
+
+    @property
+    def empty(self) -> bool:
+        """True if no run of the sweep has ended or started."""
+        return not file_io.content(self._source, LOG) and "tune" not in file_io.entries(self._source)
+
+    @property
+    def again(self) -> str:
+        """The command that resumes the sweep."""
+        return command("sweep", "--resume", self.place)
+
+    @contextlib.contextmanager
+    def hold_lock(self) -> Iterator[None]:
+        """Lock the sweep for this process.
+
+        Raises:
+            ConfigError: another process runs it, or the folder cannot be written.
+        """
+        if isinstance(self.place, str):
+            try:
+                with working_folder(
+                    self.place, (*_WRITTEN, "tune", trial_checkpoints.FOLDER)
+                ) as self._working:
+                    yield
+            finally:
+                self._working = None
+            return
+        try:
+            self.path.mkdir(parents=True, exist_ok=True)
+            lock = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT)
+        except OSError as error:
+            raise ConfigError(f"The sweep's folder {self.place} cannot be written: {error}.") from None
+        try:
+            self._lock_file(lock)
+            yield
+        finally:
+            os.close(lock)
+
+    def _lock_file(self, lock: int) -> None:
+        """Lock an open file and write this process's pid."""
+        try:
+            is_locked = lock_file(lock, wait=False)
+        except BlockingIOError:
+            pid = os.read(lock, 20).decode(errors="replace")
+            raise ConfigError(
+                f"Another process is running the sweep in {self.place} (pid {pid}). Wait for it, or stop it."
+            ) from None
+        if not is_locked:
+            warnings.warn(
+                "This disk has no file locks, so raysim cannot keep a second process out of the folder. Do not run "
+                "the same sweep or study twice at once.",
+                InfrastructureWarning,
+                stacklevel=1,
+            )
+        with contextlib.suppress(OSError):  # the lock holds even if the disk is full
+            os.truncate(lock, 0)
+            os.write(lock, str(os.getpid()).encode())
+
+    def check_resume_options(self, resume: bool, fresh: bool) -> None:
+        """Refuse contradictory options and folders with other files before anything is written.
+
+        Args:
+            resume: continue the sweep in the folder.
+            fresh: remove it first.
+
+        Raises:
+            ConfigError: both are set, there is no sweep to resume, or the folder holds other files.
+        """
+        if resume and fresh:
+            raise ConfigError("--resume continues a sweep and --fresh removes it: leave one of them out.")
+        foreign = [name for name in file_io.entries(self.place) if not self._is_left_over(name)]
+        if foreign and not self.exists:
+            raise ConfigError(
+                f"{folder_lock.not_empty(self.place, foreign)} It holds no sweep. Choose another --folder."
+            )
+        if resume and not self.exists:
+            raise ConfigError(
+                f"There is no sweep in {self.place} to resume. Leave out --resume to start one."
+            )
+        # Here, since at a URL the lock would take the sweep from a process that runs it.
+        if isinstance(self.place, str) and self.exists and not (resume or fresh or self.empty):
+            raise self._occupied_error()
+
+    def _occupied_error(self) -> ConfigError:
+        return ConfigError(
+            f"{self.place} already holds a sweep. Resume it with: {self.again}; remove it with --fresh; or choose "
+            "another --folder."
+        )
+
+    def _is_left_over(self, name: str) -> bool:
+        """Return whether a file may be left from a start that failed, or is harmless."""
+        if is_progress_file(self.place, name):
+            return True
+        if isinstance(self.place, str):
+            if name == folder_lock.FILE:
+                return folder_lock.has_had_owner(self.place)
+            return folder_lock.is_system_file(name) or (name == LOG and not file_io.content(self.place, LOG))
+        file = self.path / name
+        if folder_lock.is_system_file(name) or (_ASIDE.fullmatch(name) and not file.is_symlink()):
+            return True
+        if name == "lock":
+            return file.is_file() and file.read_bytes()[:20].strip().isdigit()
+        return name in _WRITTEN and file.is_file() and not file.is_symlink() and not file.stat().st_size
+
+    def has_current_figure(self) -> bool:
+        """Return whether nothing has changed since the figure was drawn. A study may open hundreds of sweeps."""
+        files = [self.path / name for name in ("sweep.png", "sweep.yaml", "trials.jsonl")]
+        if isinstance(self.place, str) or not all(map(Path.is_file, files)):
+            return False
+        drawn, *changed = (file.stat().st_mtime_ns for file in files)
+        return drawn > max(changed)
+
+    def begin(self, text: str, resume: bool, fresh: bool, fitting: Fitting) -> list[Run]:
+        """Start a sweep in this folder, or resume the one in it.
+
+        Args:
+            text: sweep.yaml of the sweep.
+            resume: continue the sweep in the folder.
+            fresh: remove it first.
+            fitting: returns the recorded runs that count in this sweep.
+
+        Returns:
+            The runs that have ended.
+
+        Raises:
+            ConfigError: the folder holds a sweep already, or a different one, or cannot be written.
+        """
+        self._digest = ""
+        if fresh:
+            self.clear()
+        if not self.exists or (self.empty and not resume):
+            self._start(text)
+            return []
+        if not resume:
+            raise self._occupied_error()
+        self._repair()
+        if (runs := fitting(self.text(), self._every_run())) is not None:
+            self._replace(text, runs)
+        return self.runs()
+
+    def _replace(self, text: str, runs: list[Run]) -> None:
+        """Replace the sweep by another one, with the runs that still count.
+
+        A crash leaves one of the two sweeps intact: once the runs belong to the new sweep, ``text`` reads its
+        sweep.yaml from NEXT.
+        """
+        finished = lambda runs: sum(run.status == "finished" for run in runs)
+        try:
+            if finished(runs) < finished(self._every_run()):
+                with open(self.path / SHORTER, "a", encoding="utf-8") as file:
+                    file.writelines(f"{line}\n" for line in self._lines())
+            write(self.path / NEXT, text)
+            shutil.rmtree(self.path / "tune", ignore_errors=True)  # it knows only the earlier trials
+            for name in _RESULTS:
+                (self.path / name).unlink(missing_ok=True)
+            self._store()
+            write(self._log, "".join(f"{as_line(run, digest_of(text))}\n" for run in runs))
+            self._store()
+            (self.path / NEXT).replace(self.path / "sweep.yaml")
+            self._store()
+        except OSError as error:
+            raise ConfigError(
+                f"The sweep's folder {self.place} cannot be written: {error}. Free some space, then: {self.again}"
+            ) from None
+
+    def _start(self, text: str) -> None:
+        try:
+            write(self._log, "")
+            write(self.path / "sweep.yaml", text)
+            self._store()
+        except OSError as error:
+            raise ConfigError(f"The sweep's folder {self.place} cannot be written: {error}.") from None
+
+    def _repair(self) -> None:
+        """Remove an incomplete last line, which a crash may leave."""
+        with open(self._log, "rb+") as file:
+            file.truncate(file.read().rfind(b"\n") + 1)
+            os.fsync(file.fileno())
+
+    def clear(self) -> None:
+        """Remove the sweep, and no other files.
+
+        Raises:
+            ConfigError: files have a sweep's file names, but do not belong to a sweep.
+        """
+        if not self.exists:
+            return
+        if not re.search(r"^(sweep:|# Not complete)", self.text(), re.MULTILINE):
+            raise ConfigError(
+                f"{self.place}/sweep.yaml has no block `sweep`, so these files may not be a sweep's, and are "
+                "kept. Choose another --folder."
+            )
+        shutil.rmtree(self.path / "tune", ignore_errors=True)
+        trial_checkpoints.remove_checkpoints(self.path)
+        for name in _WRITTEN:
+            (self.path / name).unlink(missing_ok=True)
+
+    def text(self) -> str:
+        """Return the content of sweep.yaml.
+
+        Raises:
+            ConfigError: the folder holds no sweep.
+        """
+        if not self.exists and VARIANTS in file_io.entries(self.place):
+            raise ConfigError(
+                f"{self.place} holds a sweep with variants, each in a folder of its own. Give one of these; in Python, "
+                "raysim.tuning.VariantSweep.read reads all."
+            )
+        if not self.exists:
+            lacks = LOG if "sweep.yaml" in file_io.entries(self.place) else "sweep.yaml"
+            there = isinstance(self.place, str) or self.place.exists()
+            problem = f"it has no {lacks}" if there else "it does not exist"
+            raise ConfigError(f"{self.place} is not a sweep's folder: {problem}.")
+        following = text(self._source, NEXT)
+        if following and f'"{digest_of(following)}"' in next(iter(self._lines()), ""):
+            return following
+        return text(self._source, "sweep.yaml") or ""
+
+    def append(self, *runs: Run) -> None:
+        """Write runs to the disk at once.
+
+        Raises:
+            ConfigError: the run cannot be written.
+        """
+        try:
+            self._digest = self._digest or self._sweep()
+            with open(self._log, "a", encoding="utf-8") as file:
+                file.write("".join(f"{as_line(run, self._digest)}\n" for run in runs))
+                file.flush()
+                os.fsync(file.fileno())
+        except OSError as error:
+            raise ConfigError(
+                f"{self.place}/{LOG} cannot be written: {error}. Free some space, then: {self.again}"
+            ) from None
+        try:
+            self._store(LOG)
+        except StorageError as error:
+            warnings.warn(
+                f"{self.place} refuses {LOG}: {error}. The sweep continues; its files are in {self.path}.",
+                InfrastructureWarning,
+                stacklevel=2,
+            )
+
+    def runs(self) -> list[Run]:
+        """Return the runs of the sweep, which may be running.
+
+        Raises:
+            ConfigError: they cannot be read, or belong to another sweep than sweep.yaml.
+        """
+        return [run for run in self._every_run() if run.trial >= 0]
+
+    def spare_runs(self) -> list[Run]:
+        """Return the runs that the sweep has kept although it does not need them at present."""
+        return [run for run in self._every_run() if run.trial < 0]
+
+    def _every_run(self) -> list[Run]:
+        """Return all runs, including those that the sweep does not currently need.
+
+        Raises:
+            ConfigError: as for ``runs``.
+        """
+        by_key: dict[tuple[int, int], Run] = {}
+        sweep = self._sweep()
+        for number, line in enumerate(self._lines(), 1):
+            try:
+                run, of = read(line)
+            except Damaged as error:
+                warnings.warn(
+                    f"Line {number} of {self.place}/{LOG} is damaged, so its run will be repeated ({error}).",
+                    InfrastructureWarning,
+                    stacklevel=2,
+                )
+                continue
+            if of not in (None, sweep):
+                raise ConfigError(
+                    f"Line {number} of {self.place}/{LOG} belongs to another sweep than {self.place}/sweep.yaml. "
+                    "Restore that file, or start again with --fresh."
+                )
+            by_key.pop(run.key, None)
+            by_key[run.key] = run
+        return list(by_key.values())
+
+    def _lines(self) -> list[str]:
+        try:
+            content = file_io.folder(self._source).read(LOG) or b""
+            return content.decode(errors="replace").split("\n")[:-1]
+        except OSError as error:
+            raise ConfigError(f"{self.place}/{LOG} cannot be read: {error}.") from None
+
+    def _sweep(self) -> str:
+        return digest_of(self.text())
+
+
+def digest_of(text: str) -> str:
+    """Return the digest that links runs to their sweep.yaml."""
+    return hashlib.sha256(text.encode()).hexdigest()[:16]

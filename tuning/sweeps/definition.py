@@ -1,0 +1,332 @@
+"""The definition of a sweep, validated against its experiment."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from raysim._core.files.file_paths import absolute, anchor_paths
+from raysim._core.plugin import ConfigError
+from raysim._core.user_code.import_paths import looked_for_in
+from raysim._core.user_code.search_folders import code_places
+from raysim._exchange.evaluation.metric import Metric
+from raysim._experiment import config
+from raysim._experiment.config.dotted_paths import merge_changes
+from raysim._experiment.config.fields import field_at
+from raysim._experiment.config.sweep_overrides import read_tree as read_tree
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import provenance
+from raysim._experiment.storage.moved_files import with_moved_code, with_moved_paths
+from raysim._jobs.study import budgets
+from raysim._jobs.study.comparable_metrics import is_of_loss, shared_metric
+from raysim._report import run_scoring
+from raysim._report.units import Mode, direction
+
+from ..legacy.released_members import ReleasedMembers
+from ..ray_tune import schedulers
+from ..ray_tune.schedulers import PBT, Scheduler
+from ..results import comparable
+from ..search import spaces
+from ..search.adaptive import AdaptiveSearch
+from ..search.default_ranges import AUTO, fields_to_tune, neutral_values, with_starting_values
+from ..search.field_spaces import read_spaces, with_changes
+from ..search.spaces import Listed, label
+from ..storage.sweep_outline import SweepOutline
+from .sweep_checks import SweepChecks
+from .sweep_config import (
+    SAMPLES as SAMPLES,
+    SweepConfig as SweepConfig,
+    drawn_points,
+    most_points,
+    read_block as read_block,
+    require_varied,
+)
+from .sweep_metric import distinct_kinds, with_columns, with_shared_metric
+
+Key = tuple[int, int]
+"""Number of a configuration, and a seed."""
+
+
+class NotMeasured(ConfigError):
+    """No run has a column that the sweep ranks by, so further runs would be wasted."""
+
+
+def base_experiment(tree: dict[str, Any], over: dict[str, Any], is_adaptive: bool) -> Simulation:
+    """Build the experiment, using the first value of any varied field that it lacks, or a usual one if it is tuned."""
+    if is_adaptive or any(map(_is_automatic, over.values())):
+        tree = with_starting_values(tree)
+    try:
+        return _build_experiment(tree)
+    except ConfigError as first:
+        for path, written in over.items():
+            if _is_automatic(written):
+                continue
+            value = spaces.read(path, written, lambda ends: ends).first
+            with contextlib.suppress(ConfigError):  # an invalid path is reported when its space is read
+                tree = merge_changes(tree, {path: as_plain_tree(value)})
+        try:
+            return _build_experiment(tree)
+        except ConfigError as error:
+            filled = (
+                ""
+                if str(error) == str(first)
+                else "With the first value of every hyper-parameter in sweep.over: "
+            )
+            raise ConfigError(f"{filled}{error}") from None
+
+
+def _is_automatic(written: Any) -> bool:
+    return written is None or (isinstance(written, str) and written == AUTO)
+
+
+def _build_experiment(tree: dict[str, Any]) -> Simulation:
+    built = config.build(Simulation, tree, "experiment", named=False)
+    assert isinstance(built, Simulation)
+    return built
+
+
+def as_plain_tree(tree: Any) -> Any:
+    """Return a tree with its plug-ins as mappings, for YAML."""
+    if isinstance(tree, dict):
+        return {k: as_plain_tree(v) for k, v in tree.items()}
+    if isinstance(tree, (list, tuple)):
+        return [as_plain_tree(v) for v in tree]
+    return config.to_plain(tree)
+
+
+# ---- the sweep -------------------------------------------------------------------------------------------------
+
+
+class SweepDefinition(ReleasedMembers):
+    """What a sweep varies and ranks by. Every configuration that is known in advance can be built.
+
+    Args:
+        base: the experiment.
+        block: the ``sweep`` block.
+        name: name of the sweep and its folder.
+        folder: folder of the sweep's file, against which relative paths are resolved.
+        may_vary_nothing: it is a variant, which may be a single configuration.
+
+    Attributes:
+        initial_points: the configurations that are known before any run. ``StagedSearch`` has the later ones.
+        sampler: proposes the configurations of an adaptive search, and keeps no results; None for other sweeps.
+        kinds: an experiment for each way in which the configurations are measured.
+        shared_metric: the column that takes the place of a loss that the sweep varies.
+        declared: the fields that it varies only because their parts declare them.
+        fits_lengths: False if an earlier release began it, whose runs are as they are written under any budget.
+
+    Raises:
+        ConfigError: the message names the field, the value given and the values allowed.
+    """
+
+    # The folder that it was read from, if its files may have moved with that.
+    _stored_in: Path | str | None = None
+    fits_lengths = True
+
+    def __init__(
+        self,
+        base: Simulation,
+        block: SweepConfig,
+        name: str = "",
+        folder: Path | None = None,
+        may_vary_nothing: bool = False,
+    ) -> None:
+        if not may_vary_nothing:
+            require_varied(block)
+        self.name = name or base.name or "sweep"
+        self.base = absolute(base.replaced(name=self.name))
+        self.declared: set[str] = set()
+        if block.search == "adaptive" and not block.over:
+            block = replace(block, over=fields_to_tune(base))
+            self.declared = set(block.over)
+        self.block = block
+        self.spaces = read_spaces(base, block.over, folder)
+        self.scheduler: Scheduler | None = schedulers.read(block.scheduler)
+        checks = SweepChecks(self.base, block, self.spaces, self.scheduler)
+        checks.require_few()
+        self.sampler = None
+        self.initial_points = drawn_points(block, self.spaces)
+        if block.search == "adaptive":
+            self.sampler = self._build_sampler()
+            self.initial_points = self.sampler.first_stage()[: most_points(block, self.spaces)]
+            if not self.initial_points:
+                self.simulation(self.first_point)  # raises the reason
+        checks.check(len(self.initial_points))
+        self.kinds = distinct_kinds(self.known_experiments()) or [self.base]
+        self.shared_metric = self._add_shared_metric()
+        self.block = self.resolve_metrics(block)
+
+    def _build_sampler(self) -> AdaptiveSearch:
+        start = {}
+        for path, space in self.spaces.items():
+            with contextlib.suppress(ConfigError):  # only another varied part has the field
+                start[path] = space.encode_value(field_at(self.base, path)[1])
+        neutral = neutral_values(self.base, self.spaces)
+        return AdaptiveSearch(
+            self.spaces, start, self.block.seed, self.admits, neutral, at_once=self.block.at_once
+        )
+
+    def admits(self, point: dict[str, Any]) -> bool:
+        """Return whether a configuration is a valid experiment."""
+        try:
+            self.simulation(point)
+        except ConfigError:
+            return False
+        return True
+
+    @property
+    def first_point(self) -> dict[str, Any]:
+        """The first configuration; for a search, the first value of every space."""
+        if self.initial_points:
+            return self.initial_points[0]
+        return {path: space.encode_value(space.first) for path, space in self.spaces.items()}
+
+    def known_points(self) -> Iterator[dict[str, Any]]:
+        """Yield all configurations; for a search, the first with each listed value."""
+        yield from self.initial_points or [self.first_point]
+        for path, space in () if self.initial_points else self.spaces.items():
+            for value in space.every()[1:] if isinstance(space, Listed) else ():
+                yield self.first_point | {path: value}
+
+    def known_experiments(self, points: Sequence[dict[str, Any]] = ()) -> Iterator[Simulation]:
+        """Yield the experiments of some configurations, or else of ``known_points``."""
+        for i, point in enumerate(points or self.known_points()):
+            try:
+                yield self.simulation(point)
+            except ConfigError as error:
+                if self.initial_points:  # a search may never draw this combination
+                    raise ConfigError(f"Configuration {i} ({label(point)}): {error}") from None
+
+    def _add_shared_metric(self) -> str | None:
+        """Return a column to rank by in place of a loss that the sweep varies, and have the runs measure it."""
+        by_function = self.base.evaluation.function is not None
+        if by_function or not is_of_loss(self.block.metric) or not comparable.fields_of_loss(self.spaces):
+            return None
+        shared = shared_metric(self.kinds)
+        if not isinstance(shared, Metric):
+            return shared
+        if shared not in self.base.evaluation.metrics:
+            self.base = self.base.replaced({"evaluation.metrics": (*self.base.evaluation.metrics, shared)})
+            self.kinds = distinct_kinds(self.known_experiments()) or [self.base]
+        return shared.column
+
+    def resolve_metrics(self, block: SweepConfig) -> SweepConfig:
+        """Return a block with its metrics as the columns that this sweep's runs have."""
+        if self.shared_metric and is_of_loss(block.metric):
+            block = with_shared_metric(block, self.shared_metric, self.base)
+        return with_columns(block, self.kinds)
+
+    @classmethod
+    def from_yaml(
+        cls,
+        text: str,
+        overrides: list[str] | None = None,
+        name: str = "",
+        folder: Path | None = None,
+        is_stored: bool = False,
+    ) -> SweepDefinition:
+        """Read a sweep from YAML.
+
+        Args:
+            text: an experiment and the block ``sweep``.
+            overrides: changes to either, as ``dotted.path=value``.
+            name: name if the text has none.
+            folder: folder of the text's file, against which relative paths are resolved.
+            is_stored: a sweep wrote the text. That of a variant may vary nothing.
+        """
+        tree = read_tree(text, overrides or [])
+        if "sweep" not in tree:
+            raise ConfigError(
+                "This experiment has no block `sweep:`. Say what to vary, such as sweep: {over: {local.optimizer.lr: "
+                "{log_uniform: [1e-3, 1]}}}, or run it alone with: raysim run"
+            )
+        block = read_block(tree.pop("sweep"))
+        if block.variants:
+            raise ConfigError("This sweep has variants. Read it with raysim.tuning.sweep, or: raysim sweep")
+        config.name_it(tree, name, "sweep")
+        with looked_for_in(*([] if folder is None else [folder]), *code_places(text, folder or "")):
+            base = base_experiment(tree, block.over, block.search == "adaptive")
+            return cls(base if folder is None else anchor_paths(base, folder), block, "", folder, is_stored)
+
+    @classmethod
+    def read_stored(cls, text: str, place: Path | str, overrides: list[str] | None = None) -> SweepDefinition:
+        """Read the sweep.yaml of the folder ``place``, with the new places of files and code that have moved."""
+        definition = with_moved_code(lambda text: cls.from_yaml(text, overrides, is_stored=True), text, place)
+        definition.base = with_moved_paths(definition.base, place)
+        if any(path.startswith(provenance.READERS) for path in definition.spaces):
+            definition._stored_in = place.absolute() if isinstance(place, Path) else place
+        return definition
+
+    def simulation(self, point: dict[str, Any], seed: int | None = None) -> Simulation:
+        """Return the experiment of a configuration, before its length is known; see ``experiment_of_run``.
+
+        Args:
+            point: coded values by field.
+            seed: seed to use instead of the experiment's.
+        """
+        return self.within_budget(point, seed) if self.fits_lengths else self._as_written(point, seed)
+
+    def _as_written(self, point: dict[str, Any], seed: int | None) -> Simulation:
+        values = {path: self.spaces[path].decode_value(value) for path, value in point.items()}
+        if seed is not None:
+            values["seed"] = seed
+        return self.with_values(values)
+
+    @property
+    def budget(self) -> run_scoring.Budget | None:
+        """The budget in ``at``, if it is one."""
+        return run_scoring.budget_of(self.block.at)
+
+    def within_budget(self, point: dict[str, Any], seed: int | None = None) -> Simulation:
+        """Return a configuration's experiment. It ends at the budget in ``at`` if it must know its length."""
+        experiment = self._as_written(point, seed)
+        return budgets.within_if_needed(experiment, self.budget, self.spaces) if self.budget else experiment
+
+    def with_values(self, values: dict[str, Any]) -> Simulation:
+        """Return the experiment with values by dotted path."""
+        changed = with_changes(self.base, values)
+        return changed if self._stored_in is None else with_moved_paths(changed, self._stored_in)
+
+    @property
+    def outline(self) -> SweepOutline:
+        """What tables and figures need to know of the sweep."""
+        return SweepOutline(
+            name=self.name,
+            block=self.block,
+            spaces=self.spaces,
+            mode=self.mode,
+            seeds=self.seeds,
+            evaluation=self.kinds[0].evaluation,
+            rounds=self.base.rounds,
+        )
+
+    @property
+    def mode(self) -> Mode:
+        """The metric's direction, "min" or "max". Call ``require_direction`` first."""
+        return self.block.mode or direction(self.block.metric) or "min"
+
+    @functools.cached_property
+    def seeds(self) -> tuple[int, ...]:
+        """Seeds of each configuration's runs, and then those that only finalists get."""
+        return tuple(range(self.base.seed, self.base.seed + self.block.seeds + self.block.rechecks))
+
+    @property
+    def one_trial_per_seed(self) -> bool:
+        """True if each seed is a separate Ray Tune trial; schedulers and searches need the mean over seeds."""
+        return self.scheduler is None and not self.block.is_proposed
+
+    @property
+    def uses_pbt(self) -> bool:
+        """True if a run that diverged may continue from another's model."""
+        return isinstance(self.scheduler, PBT)
+
+
+def with_point(definition: SweepDefinition, experiment: Simulation, point: dict[str, Any]) -> Simulation:
+    """Return another experiment with the values of a configuration."""
+    return with_changes(
+        experiment, {path: definition.spaces[path].decode_value(v) for path, v in point.items()}
+    )

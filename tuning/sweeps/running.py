@@ -1,0 +1,159 @@
+"""An open sweep as a search of a job. It runs stage by stage, or through Ray Tune."""
+
+from __future__ import annotations
+
+import functools
+import itertools
+from collections.abc import Sequence
+
+from raysim._coordinator.call_context import error_text
+from raysim._coordinator.listeners.warning_once import each_warning_once
+from raysim._core.files.job_input_cache import Changed
+from raysim._core.warning_categories import ResultWarning, UnusedFieldWarning, WarningRecord, is_fatal_warning
+from raysim._jobs import trial_checkpoints
+from raysim._jobs.event_reporting import has_listeners, notify, report_warning
+from raysim._jobs.runner import Runner
+from raysim._jobs.searches import Search
+from raysim._jobs.study.measured_columns import USUAL_COLUMNS, find_unmeasured, runs_locally
+from raysim._report.run_scoring import rows_of, target_of
+
+from ..legacy.runs import warn_of_earlier
+from ..results.progress import log_runs
+from ..search import spaces
+from ..search.stages import Proposal
+from ..storage.run_records import Run, status_of
+from ..vectorised.stack_runs import Outcome, PlannedRun, Store, run_stack
+from .definition import Key, SweepDefinition
+from .run_checks import (
+    describe_substitution,
+    describe_unused_placement,
+    metric_warnings,
+    not_measured_error,
+    require_direction,
+    require_metric,
+)
+from .sweep_work import OpenSweep, has_runs_without_device, stacks_of, width_of, work_of
+
+
+def search_of(sweep: OpenSweep) -> Search:
+    """Return what remains of a sweep. The searches of its special cases must come before it.
+
+    Raises:
+        ConfigError: no run measures the sweep's metric.
+    """
+    if not sweep.runs:
+        try_metric(sweep.definition)
+    # Loggers hold one sweep at a time.
+    is_alone = sweep.route_on() == "tune" or bool(sweep.definition.base.loggers)
+    return Search(work_of(sweep), functools.partial(_run, sweep), is_alone, width_of(sweep))
+
+
+def _run(sweep: OpenSweep, runner: Runner) -> None:
+    definition = sweep.definition
+    watch = sweep.watch
+    hardware = runner.hardware
+    sweep.device = (
+        "" if has_runs_without_device(sweep.runs) else hardware.device_of(definition.base.placement)
+    )
+    try:
+        with watch, log_runs(watch, sweep.place, sweep.store) as sweep.keep:
+            for text in filter(None, describe_unused_placement(definition, hardware.share > 0)):
+                report_warning(WarningRecord.of(text, UnusedFieldWarning))
+            for text in filter(None, (*metric_warnings(definition), describe_substitution(definition))):
+                report_warning(WarningRecord.of(text, ResultWarning))
+            warn_of_earlier(definition, sweep.runs)
+            if sweep.route_on(hardware) == "tune":
+                _run_in_tune(sweep, runner)
+            else:
+                with each_warning_once(report_warning if has_listeners() else None):
+                    _run_stages(sweep, runner)
+    finally:
+        sweep.is_over.set()
+
+
+def _run_in_tune(sweep: OpenSweep, runner: Runner) -> None:
+    from ..ray_tune.runner import run  # imports Ray
+
+    definition = sweep.definition
+    for point, seed in itertools.product(definition.known_points(), definition.seeds):
+        sweep.lengths.length_of(point, seed)  # once, and not in every process
+    if definition.sampler and any((sweep.folder.path / trial_checkpoints.FOLDER).glob("*")):
+        # Ray Tune cannot continue a stage that began without it, as all did in earlier releases.
+        _run_batch(sweep, runner, sweep.ask())
+        trial_checkpoints.remove_checkpoints(sweep.folder.path)
+    runner.release()
+    # Lengths of further configurations must not wait for resources that the trials hold.
+    with Runner().active():
+        run(sweep, runner.hardware)
+
+
+def _run_stages(sweep: OpenSweep, runner: Runner) -> None:
+    while batch := sweep.ask() or _ask_after_special_cases(sweep, runner):
+        _run_batch(sweep, runner, batch)
+
+
+def _run_batch(sweep: OpenSweep, runner: Runner, batch: list[Proposal]) -> None:
+    stacks = stacks_of(sweep, {proposal.key for proposal in batch}, runner.hardware, explains=True)
+    runner.each(functools.partial(_run_stack, sweep, runner), stacks)
+
+
+def _ask_after_special_cases(sweep: OpenSweep, runner: Runner) -> list[Proposal]:
+    for case in sweep.special_cases:
+        runner.wait_for(case.is_over)
+    return sweep.ask()
+
+
+def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
+    definition = sweep.definition
+    watch = sweep.watch
+    runs = [sweep.plan_run(*key) for key in keys]
+    if definition.base.loggers:  # they stay in this process, and get the runs from ``keep``
+        runs = [PlannedRun(key, sim.replaced(loggers=()), identity) for key, sim, identity in runs]
+
+    def keep(outcomes: dict[Key, Outcome], seconds: float) -> None:
+        watch.gone(str(keys))
+        sweep.keep(*(_as_run(sweep, key, outcome, seconds) for key, outcome in outcomes.items()))
+
+    def describe(run: PlannedRun) -> str:
+        trial, seed = run.key
+        return ", ".join(
+            filter(None, (watch.label, spaces.label(sweep.search.points[trial]), f"seed {seed}"))
+        )
+
+    folder = sweep.folder.path if sweep.place or runner.has_workers else None
+    # An adaptive search vectorises runs in every stage, so that is not reported.
+    store = Store(keep, folder, notify, describe, announces_stacks=not definition.sampler)
+    may_divide = definition.sampler is not None and definition.block.chunk > 1
+    run_stack(
+        runner, runs, store, lambda share: watch.report_progress(str(keys), share, len(keys)), may_divide
+    )
+
+
+def _as_run(sweep: OpenSweep, key: Key, outcome: Outcome, seconds: float) -> Run:
+    values = sweep.search.points[key[0]]
+    if isinstance(outcome, Exception):
+        if isinstance(outcome, Changed) or is_fatal_warning(outcome):
+            raise outcome
+        return Run(*key, values, "failed", seconds=seconds, error=error_text(outcome))
+    rows = rows_of(outcome)
+    if status_of(rows) == "finished":
+        require_metric(sweep.definition, outcome.columns)
+    return Run(*key, values, status_of(rows), rows, seconds)
+
+
+def try_metric(definition: SweepDefinition) -> None:
+    """Check an unusual metric, budget or target before all runs start.
+
+    Raises:
+        ConfigError: it is not measured, or the metric's direction is unknown.
+        KeyboardInterrupt: on Ctrl-C.
+    """
+    block = definition.block
+    target = target_of(block.at) or {}
+    usual = (*USUAL_COLUMNS, "val_accuracy") if definition.base.evaluation.validation else USUAL_COLUMNS
+    # The first run shows a missing metric or budget too, but a missing target would only count as missed.
+    columns = [column for column in block.deciding_columns if column not in usual or column in target]
+    may_run = bool(target) or runs_locally(definition.base)
+    if found := find_unmeasured(columns, definition.kinds, may_run):
+        raise not_measured_error(definition, found)
+    require_direction(definition)

@@ -1,0 +1,51 @@
+"""Finds the columns that a sweep ranks by, from the way in which its runs are measured."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+from raysim._core.common.equality import same
+from raysim._experiment.simulation import Simulation
+from raysim._report import run_scoring
+from raysim._report.headline_metric import intended_column, is_personal, tests_clients
+
+from ..storage.run_records import by_validation
+from .sweep_config import (
+    SweepConfig,
+)
+
+_RECENT = 32  # most kinds of runs that a new run is compared with; a missed duplicate only costs time
+
+
+def distinct_kinds(experiments: Iterable[Simulation]) -> list[Simulation]:
+    """Return one of the experiments for each way in which their models are measured."""
+    kinds: list[tuple[Any, Simulation]] = []
+    for each in experiments:
+        way = each.evaluation, each.evaluate_every, each.loss, is_personal(each), tests_clients(each)
+        if not any(same(way, other) for other, _ in kinds[-_RECENT:]):
+            kinds.append((way, each))
+    return [each for _, each in kinds]
+
+
+def with_shared_metric(block: SweepConfig, column: str, base: Simulation) -> SweepConfig:
+    """Return the block with a column that all runs share in place of the loss."""
+    modes = (metric.better for metric in base.evaluation.metrics if metric.column == column)
+    metric = block.metric.removeprefix("train_").replace("loss", column)
+    return replace(block, metric=metric, mode=next(modes, None))
+
+
+def with_columns(block: SweepConfig, kinds: list[Simulation]) -> SweepConfig:
+    """Return the block with its metrics as columns: of the models in use, on validation examples if held out."""
+    at = block.at
+    if target := run_scoring.target_of(at):
+        at = {_column(kinds, metric): value for metric, value in target.items()}
+    metric = _column(kinds, block.metric)
+    return replace(block, metric=metric, at=at, mode=block.mode or kinds[0].evaluation.direction(metric))
+
+
+def _column(kinds: list[Simulation], metric: str) -> str:
+    column = intended_column(metric, kinds)
+    columns = {by_validation(column, each.evaluation) for each in kinds}
+    return columns.pop() if len(columns) == 1 else column

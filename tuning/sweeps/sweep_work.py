@@ -1,0 +1,267 @@
+"""The work of a sweep: its state while it runs, its runs in stacks, and what its job must know of them."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import threading
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from raysim._core.plugin import ConfigError
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage.field_effects import Effect, has_effect
+from raysim._jobs.event_reporting import notify
+from raysim._jobs.hardware_choice import ManyRuns
+from raysim._jobs.hardware_description import AS_PLACED, Hardware
+from raysim._jobs.idle_workers import Width
+from raysim._jobs.local_capacity import MOST_KINDS
+
+from ..legacy.released_members import ReleasedRoutes
+from ..results.progress import Watch
+from ..search import spaces
+from ..search.adaptive import STAGE
+from ..search.coordinates import Point
+from ..search.stages import Proposal, StagedSearch
+from ..storage.resuming import Records, key_of
+from ..storage.run_records import Run
+from ..storage.sweep_folder import Folder
+from ..vectorised.eligibility import divide_stacks, may_differ, stackable_groups
+from ..vectorised.stack_runs import PlannedRun
+from .definition import Key, SweepDefinition
+from .ray_tune_choice import Route, choose_route
+from .run_lengths import RunLengths, experiment_of_run
+
+
+class OpenSweep(ReleasedRoutes):
+    """A sweep while it runs.
+
+    Args:
+        definition: the sweep.
+        runs: those that have ended; ``store`` adds to them.
+        folder: its folder, or a temporary one.
+        records: those of its configurations; None if it stores nothing.
+        watch: reports its progress.
+        search: decides on its runs; a new one if not given.
+
+    Attributes:
+        lengths: the rounds that its runs have within a budget.
+        keep: to be called with runs that end together: ``store``, and the loggers if there are any.
+        device: what its runs record as their device.
+        special_cases: the variants whose winners it tries.
+        is_over: set when it makes no more runs.
+    """
+
+    def __init__(
+        self,
+        definition: SweepDefinition,
+        runs: list[Run],
+        folder: Folder,
+        records: Records | None,
+        watch: Watch,
+        search: StagedSearch | None = None,
+    ) -> None:
+        self.definition = definition
+        self.runs = runs
+        self.folder = folder
+        self.watch = watch
+        self.search = search or StagedSearch(definition)
+        self.search.resume(runs)
+        self.lengths = RunLengths(definition)
+        self.keep: Callable[..., None] = self.store
+        self.device = ""
+        self.special_cases: list[OpenSweep] = []
+        self.is_over = threading.Event()
+        self._records = records
+        self._ended = {run.key for run in runs}
+        self._groups: dict[tuple[Key, ...], list[tuple[list[int], str | None]]] = {}
+        spare = folder.spare_runs() if records and definition.sampler else []
+        self._spare = {(key_of(run), run.seed): run for run in spare}
+
+    @property
+    def place(self) -> Path | str | None:
+        """The sweep's folder; None if it has none."""
+        return self.folder.place if self._records else None
+
+    def route_on(self, hardware: Hardware = AS_PLACED) -> Route:
+        """Return its route on some hardware; by default, the route before that is chosen."""
+        place = self.definition.base.placement
+        return choose_route(self.definition.block, place, bool(self.watch.label), hardware)
+
+    def digest(self) -> str:
+        """Return a digest of its configurations, to tell Ray Tune's snapshot of another sweep."""
+        return self._records.digest() if self._records else ""
+
+    def plan_run(self, trial: int, seed: int) -> PlannedRun:
+        """Return a run, with an identity that changes with anything that its numbers depend on."""
+        point = self.search.points[trial]
+        length = self.lengths.length_of(point, seed)
+        experiment = experiment_of_run(self.definition, point, seed, length)
+        is_as_recorded = seed == 0 and length is None
+        record = self._records and self._records.of_point(point, experiment if is_as_recorded else None)
+        return PlannedRun((trial, seed), experiment, f"{trial} {record and record.key} {seed} {length}")
+
+    def identity(self, trial: int, seed: int) -> str:
+        """Return the identity of a run; see ``plan_run``."""
+        return self.plan_run(trial, seed).identity
+
+    def group_runs(self, keys: tuple[Key, ...]) -> list[tuple[list[int], str | None]]:
+        """Return the ``stackable_groups`` of runs with one seed, after the pilot runs that they need."""
+        runs = [(self.search.points[trial], seed) for trial, seed in keys]
+        if self.definition.block.chunk == 1:
+            for run in runs:
+                self.lengths.length_of(*run)
+            return [([i], None) for i in range(len(keys))]
+        if keys not in self._groups:
+            experiments = [self.lengths.planned_run(*run) for run in runs]
+            labels = [_shared_floats(point) for point, _ in runs]
+            # With values in its reason, each trial would bring a new notice.
+            self._groups[keys] = stackable_groups(experiments, labels, with_values=False)
+        return self._groups[keys]
+
+    def store(self, run: Run, *others: Run) -> None:
+        """Tell the search of runs that have ended together, and write them to the folder at once."""
+        ended = []
+        for each in (run, *others):
+            length = None if each.status == "failed" else self.lengths.length_of(each.values, each.seed)
+            ended.append(replace(each, device=self.device, length=length))
+        self._add(*ended)
+
+    def _add(self, *runs: Run, is_reused: bool = False) -> None:
+        for run in runs:
+            run.is_refinement = self.search.is_refinement(run.key)
+        if self._records is not None:
+            for run in runs:
+                record = self._records.of_run(run)
+                run.record = record and record.to_json()
+            self.folder.append(*runs)
+        self.search.tell(runs)
+        for shown, run in enumerate(runs, 1):
+            if run.key in self._ended:
+                self.runs[:] = [other for other in self.runs if other.key != run.key]
+            self._ended.add(run.key)
+            self.runs.append(run)
+            self.watch.report_end(run, len(runs) - shown, is_reused)
+
+    def ask(self) -> list[Proposal]:
+        """Return the runs that the search asks for and the folder lacks. Their results go to ``keep``."""
+        while self.add_stage():
+            pass
+        return self.search.ask()
+
+    def add_stage(self) -> bool:
+        """Let an adaptive search choose further runs, and take those that the folder has; return whether it goes on."""
+        if not self.search.advance():
+            return False
+        self.watch.report_stage()
+        for trial, seed in (key for key in self.search.due if key not in self._ended):
+            point = self.search.points[trial]
+            record = self._records and self._records.of_point(point)
+            spare = (self._spare.get((key, seed)) for key in (record.keys if record else ()))
+            if run := next(filter(None, spare), None):
+                self._add(replace(run, trial=trial, values=point), is_reused=True)
+        return True
+
+
+def _shared_values(point: Point) -> Point:
+    """Return the values of a configuration that all runs of its stack have."""
+    return {
+        path: value
+        for path, value in point.items()
+        if not (may_differ(path, value) or has_effect(path, Effect.OUTPUT))
+    }
+
+
+def _shared_floats(point: Point) -> tuple[float, ...]:
+    """Other values may be two ways to write one experiment, such as 1 and 1.0."""
+    return tuple(
+        value for value in _shared_values(point).values() if isinstance(value, float) and value % 1 > 0
+    )
+
+
+def stacks_of(
+    sweep: OpenSweep, wanted: Collection[Key], hardware: Hardware = AS_PLACED, explains: bool = False
+) -> list[Sequence[Key]]:
+    """Return some of the due runs in stacks of at most ``chunk``, so that results are stored between them.
+
+    Only a grid on several GPUs has stacks that depend on the hardware, as its rounding does anyway. With
+    ``explains``, the job reports why runs train alone.
+    """
+    definition = sweep.definition
+    size = definition.block.chunk
+    if definition.sampler and definition.sampler.is_wide:  # one stack would keep one worker busy
+        size = min(size, STAGE)
+    stacks = []
+    is_divided = hardware.share and not definition.sampler
+    # Runs that have ended keep their places, so that the others stay in the stacks that have their checkpoints.
+    placed = {*wanted, *(sweep.search.stage if is_divided or definition.sampler else ())}
+    left = (key for key in sweep.search.due if key in placed)
+    for _, of_seed in itertools.groupby(left, lambda key: key[1]):
+        keys = tuple(of_seed)
+        for group, reason in sweep.group_runs(keys):
+            if explains and reason and len(group) == 1:
+                notify(f"Some runs train one at a time, which is slower: {reason}.")
+            stacks += ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
+    pieces = divide_stacks(stacks, hardware.most if is_divided else 1)
+    return [keys for piece in pieces if (keys := [key for key in piece if key in wanted])]
+
+
+def work_of(sweep: OpenSweep) -> ManyRuns:
+    """Return what remains of a sweep, for the choice of hardware."""
+    definition = sweep.definition
+    block = definition.block
+    place = definition.base.placement
+    ended = [run for run in sweep.runs if run.status != "failed"]
+    route = sweep.route_on()
+    seeds = 1 if definition.one_trial_per_seed else len(definition.seeds)
+    runs = math.ceil((sweep.search.total - (0 if block.is_proposed else len(ended))) / seeds)
+    if definition.sampler:
+        runs = max(min(runs, block.count_runs(block.stage_size)), int(not sweep.search.has_ended))
+    began_on = "any" if has_runs_without_device(ended) else next((run.device for run in reversed(ended)), "")
+    work = ManyRuns(place, _all_stacks(sweep), max(0, runs), route, block.gpus, began_on, seeds)
+    return replace(work, concurrent=block.concurrent, asks_at_once=definition.uses_pbt)
+
+
+def width_of(sweep: OpenSweep) -> Width | None:
+    """Return the width of an adaptive search that has further trials to propose."""
+    block = sweep.definition.block
+    state = sweep.search.state
+    if sweep.definition.sampler is None or len(state.points) >= state.max_trials:
+        return None
+    trials = math.inf if block.is_open_ended else state.max_trials
+    return Width("sweep", block.stage_size, block.seeds, trials)
+
+
+def has_runs_without_device(kept: list[Run]) -> bool:
+    """Return whether a release began the sweep in which each run chose its own device. It goes on in that way."""
+    return any(not run.device for run in kept if run.status != "failed")
+
+
+def _all_stacks(sweep: OpenSweep) -> Iterator[list[Simulation]]:
+    """Yield the experiments of every stack. For a search, draws stand for what it will propose."""
+    definition = sweep.definition
+    if definition.one_trial_per_seed:
+        stacks = stacks_of(sweep, set(sweep.search.due))
+        if definition.sampler:  # later stages have smaller stacks, and most of the work
+            later = stacks[0][:STAGE]
+            trials = sweep.search.state.max_trials - len(sweep.search.points)
+            stacks += [later] * (math.ceil(trials / len(later)) * definition.block.seeds)
+        built: dict[str, Simulation] = {}  # runs that differ only in rates and seeds cost the same
+        for keys in stacks:
+            trial, seed = keys[0]
+            point = sweep.search.points[trial]
+            name = repr(_shared_values(point))
+            if name not in built:
+                built[name] = definition.simulation(point, seed)
+            yield [built[name]] * len(keys)
+        return
+    points = list(definition.known_points())
+    if not sweep.search.points:
+        points += spaces.points(definition.spaces, definition.block.sample_count, definition.block.seed)[
+            :MOST_KINDS
+        ]
+    for point in points:
+        with contextlib.suppress(ConfigError):  # a search may never draw this combination
+            yield [definition.simulation(point)]

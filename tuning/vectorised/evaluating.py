@@ -1,0 +1,92 @@
+"""Evaluate the global models of a stack's trials in one pass over a set of examples."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from raysim._clients.datasets.evaluation_sets import chunks
+from raysim._clients.hardware import threads
+from raysim._clients.neural_network.functional_call import NetworkFunction
+from raysim._clients.neural_network.linear_chain import loss_and_gradient
+from raysim._clients.worker import Host
+from raysim._core.gpu_arithmetic import gpu_arithmetic
+
+MODELS = 32  # models evaluated at once; more are no faster and take more memory
+CACHED = 250  # examples that stay in the cache while one model after the other reads them
+
+Sums = tuple[float, float | None, int]
+"""The sum of losses, the sum of hits and the number of examples."""
+
+
+@torch.no_grad()
+def evaluate_models(host: Host, x_TP: Tensor, part: str, apart: bool = False) -> list[list[Sums]]:
+    """Return for each model the sums of each chunk. With ``apart``, no bit depends on the other models."""
+    if apart and len(x_TP) > 1 and all(torch.equal(x_TP[0], x_P) for x_P in x_TP[1:]):  # as before round 1
+        return evaluate_models(host, x_TP[:1], part, apart) * len(x_TP)
+    x_TP = x_TP.to(host.device)
+    numbers = chunks(host.dataset, host.examples.shards, part)
+    if host.network.chain is None:  # activations of many networks at once may be gigabytes
+        return [host.evaluate(x_P.clone(), numbers, part) for x_P in x_TP]
+    measure_of = _measure_apart if apart else _measure_together
+    results: list[list[Sums]] = []
+    with gpu_arithmetic(host.device, host.arithmetic):
+        for models in x_TP.split(MODELS):
+            pieces = _by_chunk(host, numbers, part, measure_of(host.network, models))
+            results += [list(of_trial) for of_trial in zip(*pieces, strict=True)]
+    return results
+
+
+def _by_chunk(
+    host: Host, numbers: list[int], part: str, measure: Callable[[Tensor, Tensor], Any]
+) -> list[Any]:
+    """As ``Host.by_examples``, on all cores. Of a set that is not in memory, each holds one chunk at a time."""
+    cores = min(threads.for_clients(), len(numbers))
+    if cores < 2 or host.device.type != "cpu":
+        return host.by_examples(numbers, part, measure)
+    at_once = len(numbers) if isinstance(host.measured.of(part)[0], Tensor) else cores
+    pieces = []
+    for first in range(0, len(numbers), at_once):
+        read = [host.measured.chunk(part, c) for c in numbers[first : first + at_once]]
+        pieces += threads.run_jobs([functools.partial(measure, *chunk) for chunk in read], cores)
+    return pieces
+
+
+def _measure_together(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, Tensor], list[Sums]]:
+    chain = network.chain
+    assert chain is not None
+    return lambda x_n, y_n: _sums(network, chain.outputs_of_models(x_TP, x_n), y_n)
+
+
+def _measure_apart(network: NetworkFunction, x_TP: Tensor) -> Callable[[Tensor, Tensor], list[Sums]]:
+    """BLAS rounds by the shapes and the alignment of its matrices, so each model has its own copies and products."""
+    chain = network.chain
+    assert chain is not None
+    models = [chain.views(x_1P.clone()) for x_1P in x_TP.split(1)]
+    weights = [layers[0][0][0].mT.contiguous() for layers in models]
+
+    def measure(x_n: Tensor, y_n: Tensor) -> list[Sums]:
+        products = [[x_cI @ weight_IH for weight_IH in weights] for x_cI in x_n.flatten(1).split(CACHED)]
+        sums = []
+        for layers, pieces in zip(models, zip(*products, strict=True), strict=True):
+            out_1On = chain.complete_outputs(layers, torch.cat(pieces)[None].mT)
+            sums += _sums(network, out_1On.contiguous(), y_n)
+        return sums
+
+    return measure
+
+
+def _sums(network: NetworkFunction, out_TOn: Tensor, y_n: Tensor) -> list[Sums]:
+    T, n, chain = len(out_TOn), len(y_n), network.chain
+    assert chain is not None
+    y_Tn = y_n.expand(T, *y_n.shape)
+    # By column: reductions over a short last axis are slow.
+    loss_Tn = loss_and_gradient(chain.loss, out_TOn, y_Tn)[0]
+    by_example = out_TOn.mT.flatten(0, 1).contiguous()  # argmax is slow along a strided axis
+    hits = network.loss.hits(by_example, y_n.repeat(T, *[1] * (y_n.dim() - 1)))
+    sums = lambda value: value.view(T, -1).sum(1, dtype=torch.float64).tolist()
+    return list(zip(sums(loss_Tn), [None] * T if hits is None else sums(hits), [n] * T, strict=True))

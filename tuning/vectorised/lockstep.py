@@ -1,0 +1,248 @@
+"""The trials of one stack, which advance round by round together, and share a checkpoint."""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import torch
+
+from raysim._clients.hardware import global_generators
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.neural_network.buffers_and_frozen_weights import NeedsPlainCopies
+from raysim._clients.round_plan import RoundPlan
+from raysim._clients.rows.personal_layers import whole_model
+from raysim._coordinator.audit.on_worker import find_fault
+from raysim._coordinator.audit.schedule import Auditor
+from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.worker_group import pool_scores
+from raysim._core.common.equality import same
+from raysim._core.server import Server
+from raysim._exchange.channel.exchange import Exchange
+from raysim._experiment.simulation import Simulation
+from raysim._experiment.storage import checkpoint
+from raysim._experiment.storage.manifest import CheckpointError
+
+from .evaluating import evaluate_models
+from .merge_hyperparameters import NotStackable
+from .stack import StackedHost
+from .trial import Measured, Request, StackMember
+from .user_rules import Guard, is_guarded
+
+_ROUNDING = ("may_factor", "skips_padding", "sums_updates")
+"""The ``NetworkFacts`` with which a stack goes on as it began."""
+
+
+class Lockstep:
+    """Trials that train as one stack. Their initial model is evaluated at once.
+
+    Args:
+        ready: the first trial's experiment.
+        simulations: experiments that differ only in numbers.
+        block: rows in a block.
+        plan: returns the cohort of a round.
+        is_divisible: see ``splittable_stacks.py``.
+
+    Attributes:
+        round: the number of rounds so far.
+
+    Raises:
+        NotStackable: the trials cannot train together. Its methods may find that out too.
+    """
+
+    def __init__(
+        self,
+        ready: Prepared,
+        simulations: Sequence[Simulation],
+        block: int,
+        plan: Callable[[int], RoundPlan],
+        is_divisible: bool = False,
+    ) -> None:
+        optimizers = [simulation.local.optimizer for simulation in simulations]
+        self._host = StackedHost(ready.setup, ready.device, optimizers, block, is_divisible)
+        if not self._host.host.form.stacks:
+            raise NotStackable("its network trains one client after the other on this device")
+        self._guard = None
+        if is_guarded(simulations[0].rule):
+            self._host.guarded_block = ready.block
+            self._guard = Guard(simulations, self._host.rows, ready.P)
+        self._ready = replace(ready, block=block)
+        self.trials = [
+            StackMember(replace(self._ready, simulation=s), i, Server(ready.initial()), plan, self._host)
+            for i, s in enumerate(simulations)
+        ]
+        self.round = 0
+        self._has_own_code = global_generators.has_own_code(list(simulations))
+        groups = [[trial] for trial in self.trials] if is_divisible else [self.trials]
+        self._auditors = [
+            (group, Auditor(replace(self._ready, simulation=simulations[group[0].number]), len(group)))
+            for group in groups
+        ]
+        self._audit(self.trials)
+        self._evaluate(self.trials)
+
+    @property
+    def over(self) -> bool:
+        """True if no trial has rounds left."""
+        return self.round >= self._ready.simulation.rounds or all(trial.over for trial in self.trials)
+
+    @torch_defaults()
+    def advance(
+        self,
+        rounds: int,
+        watch: Callable[[float], object] | None = None,
+        pauses: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """Run at most so many rounds, or until ``pauses()`` after one; ``watch`` gets the share that is done."""
+        until = self.round + rounds
+        undrawn = global_generators.state()
+        torch_threads = torch.get_num_threads()  # a per-thread setting
+        with ThreadPoolExecutor(len(self.trials), "trial", torch.set_num_threads, (torch_threads,)) as pool:
+            try:
+                while self.round < until and not self.over:
+                    live = [t for t in self.trials if not t.over]
+                    begin = time.perf_counter()
+                    _run_round(self._host, live, pool, self._check_rule)
+                    if self._has_own_code and global_generators.state() != undrawn:
+                        raise NotStackable(
+                            "a component draws from a global random generator, which each run seeds"
+                        )
+                    seconds = (time.perf_counter() - begin) / len(live)
+                    due = [t for t in live if t.end_round(seconds)]
+                    self._audit(live)
+                    self._evaluate(due)
+                    self.round += 1
+                    if watch:
+                        watch(self.round / self._ready.simulation.rounds)
+                    if pauses():
+                        break
+            except BaseException:
+                for trial in self.trials:  # the pool waits for their threads
+                    trial.fleet.close()
+                raise
+        self._check_rule(is_thorough=True)
+
+    def _check_rule(self, is_thorough: bool = False) -> None:
+        if self._guard:
+            self._guard.check(is_thorough)
+
+    def release(self) -> None:
+        """Free the memory for training. The trials refer to each other, so they are collected only much later."""
+        self._host.host.release()
+
+    def save(self, root: Path) -> None:
+        """Write a checkpoint for each trial into a folder. The first has the rows of all trials' clients."""
+
+        def save_rows(folder: Path) -> int:
+            return checkpoint.save_rows(self._host.rows, folder / "rows-0.safetensors")
+
+        rounding = {name: getattr(self._host.host.network.facts, name) for name in _ROUNDING}
+        for trial in self.trials:
+            place = root / str(trial.number)
+            place.mkdir()
+            facts = trial.facts() | {"stack": [self.round, len(self.trials)]} | rounding
+            checkpoint.save(place, trial.server, (lambda _: 0) if trial.number else save_rows, facts)
+
+    @torch_defaults()
+    def load(self, root: Path, round: int) -> None:
+        """Continue from the checkpoints that ``save`` wrote after this round.
+
+        Raises:
+            CheckpointError: some are damaged, or of another round.
+        """
+        for trial in self.trials:
+            saved = checkpoint.latest(root / str(trial.number))
+            if saved is None or saved.manifest.get("stack") != [round, len(self.trials)]:
+                raise CheckpointError(f"{root} holds no complete checkpoint of this vectorised group.")
+            if not trial.number:
+                checkpoint.load_rows(
+                    self._host.rows, saved.rows(), self._ready.shards.number * len(self.trials)
+                )
+                self._host.set_facts(**{name: bool(saved.manifest.get(name)) for name in _ROUNDING})
+            trial.restore(saved)
+        self.round = round
+
+    def _evaluate(self, trials: list[StackMember]) -> None:
+        """Add a row of metrics to each trial. All global models pass through a set when the first needs it."""
+        for trial in trials:
+            trial.coordinator.complete_layers()
+
+        @functools.cache
+        def measure(part: str) -> list[Measured]:
+            x_TP = torch.stack([whole_model(trial.server) for trial in trials])
+            by_model = evaluate_models(self._host.host, x_TP, part, apart=self._host.is_divisible)
+            return [pool_scores(sums) for sums in by_model]
+
+        for i, trial in enumerate(trials):
+            trial.record_metrics(lambda part, i=i: measure(part)[i])
+
+    def _audit(self, trials: list[StackMember]) -> None:
+        for group, auditor in self._auditors:
+            if members := [trial for trial in group if trial in trials]:
+                self._audit_group(auditor, members)
+
+    def _audit_group(self, auditor: Auditor, trials: list[StackMember]) -> None:
+        """Audit the model of one of the trials that have come furthest, if that is due."""
+        server = max((trial.server for trial in trials), key=lambda server: server.round)
+        look = functools.partial(find_fault, self._host.host)
+        try:
+            auditor.check(server, look, all(trial.over for trial in trials))
+        except NeedsPlainCopies as error:
+            raise NotStackable(f"an audit has failed ({error.state.plain.rstrip('.')})") from None
+
+
+def _run_round(host: StackedHost, live: list[StackMember], pool: Executor, check: Callable[[], None]) -> None:
+    """Run a round of every trial, computing requests of the same kind together; ``check`` follows each turn."""
+    pending = [(trial, trial.begin_round(pool)) for trial in live]
+    while groups := _group_requests([(trial, request) for trial, request in pending if request is not None]):
+        pending = []
+        for group in groups:
+            requests = [request for _, request in group]
+            numbers = [trial.number for trial, _ in group]
+            check()
+            answers = host.answers(requests, numbers)
+            check()
+            pending += [(trial, trial.resume_round(a)) for (trial, _), a in zip(group, answers, strict=True)]
+    check()
+
+
+def _group_requests(asked: list[tuple[StackMember, Request]]) -> list[list[tuple[StackMember, Request]]]:
+    """Group requests that can be computed as one stack."""
+    groups: list[list[tuple[StackMember, Request]]] = []
+    for trial, request in asked:
+        group = next((g for g in groups if _stack(g[0][1], request)), None)
+        if group is None:
+            groups.append([(trial, request)])
+        else:
+            group.append((trial, request))
+    return groups
+
+
+def _stack(a: Request, b: Request) -> bool:
+    """Return whether two requests form a stack, if their shared values can be merged."""
+    if isinstance(a, Exchange) and isinstance(b, Exchange):
+
+        def kind(e: Exchange) -> tuple[object, ...]:
+            return (
+                e.function,
+                e.reduce,
+                e.measure,
+                len(e.shared),
+                e.plan.round,
+                e.name,
+                e.repeat,
+                e.uplink,
+            )
+
+        same_steps = same(a.plan.tasks.steps_C, b.plan.tasks.steps_C)
+        same_cohort = same(a.plan.ids_C, b.plan.ids_C) and np.array_equal(a.plan.weight_C, b.plan.weight_C)
+        same_keys = a.number == b.number or not global_generators.has_own_code(a.function)
+        return same_cohort and same_steps and same_keys and same(kind(a), kind(b))
+    if isinstance(a, Exchange) or isinstance(b, Exchange):
+        return False
+    return type(a) is type(b) and a.name == b.name

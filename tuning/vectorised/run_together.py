@@ -1,0 +1,300 @@
+"""Populations: experiments that differ only in numbers, trained as one stack of rows in this process.
+
+T trials of C clients each are T C rows; their learning rates and momenta become columns. A small experiment is
+dominated by call overhead, which is the same for T C rows as for C. Each trial keeps its own rule and server; only the
+work of its clients is stacked. Results are those of separate runs, up to rounding.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+
+from raysim import old_names
+from raysim._clients.backends import FORMS
+from raysim._clients.backends.block_size import largest_block
+from raysim._clients.execution import suits_a_stack, usual_batch
+from raysim._clients.hardware.allocator import reusing_memory
+from raysim._clients.hardware.gpu_memory import emptying_cache
+from raysim._clients.hardware.memory_estimate import STACKED as MEMORY
+from raysim._clients.hardware.threads import threads
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._clients.round_plan import RoundPlan
+from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+from raysim._coordinator.launch import needs_actor
+from raysim._coordinator.prepare import Prepared, prepare
+from raysim._core.optimizer_calls import state_width
+from raysim._experiment.result import Result
+from raysim._experiment.simulation import Simulation
+from raysim._jobs.trial_checkpoints import FACTS, SingleRun, read_facts, train_to_end
+from raysim._report.events import Event, Ready
+from raysim._report.headline_metric import is_personal, metrics_table
+
+from .eligibility import differences, stackable, stackable_groups as stackable_groups
+from .lockstep import Lockstep
+from .merge_hyperparameters import NotStackable
+from .single_run_check import require_agreement
+from .splittable_stacks import is_divisible
+from .user_rules import count_kept_rows
+
+ALONE = 1 << 26  # bytes of a trial; see ``require_gain``
+
+TRIAL_MODELS = 8
+"""Rows allowed for a trial's server and its step, as with Adam. Another number would change stacks, and so rounding."""
+
+Tell = Callable[[str], object]
+Progress = Callable[[float], object]
+"""Is called with the share of some work that is done, from 0 to 1."""
+
+__getattr__ = old_names.names(__name__)
+
+
+@emptying_cache()
+def run_group(
+    simulations: Sequence[Simulation],
+    tell: Tell,
+    watch: Progress | None = None,
+    folder: Path | None = None,
+    may_divide: bool = False,
+) -> list[pd.DataFrame]:
+    """Return the metrics of one experiment, or of several that train as a stack, with checkpoints in a folder.
+
+    With ``may_divide`` they train as a divisible stack if they can, even if there is only one.
+    """
+    first = simulations[0].replaced(loggers=())
+    advise = lambda event: [tell(line) for line in advice_in(event)]
+    if len(simulations) == 1 and needs_actor(first.placement, None):
+        return [first.run(None, progress=False, on_event=advise).uninterrupted().metrics]
+    divisible = may_divide and is_divisible(simulations)
+    if len(simulations) == 1 and not divisible:  # a stack undoes no rows either, so its limits apply
+        work = SingleRun(first, advise, undoes_rows=bool(stackable([first])))
+    else:
+        work = StackRun(simulations, watch, divisible)
+        work.population.require_gain()
+    with contextlib.closing(work), reusing_memory():
+        train_to_end(work, first, folder)
+        if isinstance(work, StackRun) and work.population.ready.unused:
+            tell(work.population.ready.unused)
+        if len(simulations) == 1 and watch:
+            watch(1.0)
+        return [metrics_table(rows, is_personal(first)) for rows in work.curves]
+
+
+def advice_in(event: Event) -> list[str]:
+    """Return the advice in an event of one of a job's runs, but for that on more GPUs, which the job divides itself."""
+    is_advice = isinstance(event, Ready) and not event.on_local_gpu
+    return event["advice"] if is_advice else []
+
+
+def describe_stack(simulations: Sequence[Simulation]) -> str:
+    """Return a line about experiments that have trained together."""
+    paths = ", ".join(differences(simulations)) or "nothing"
+    return f"{len(simulations)} runs were vectorised: they differ in {paths} alone."
+
+
+def describe_failure(number: int, error: Exception) -> str:
+    """Return a line about experiments whose stack has raised an error."""
+    is_refusal = isinstance(error, NotStackable)
+    reason = str(error) if is_refusal else f"their vectorised group failed ({type(error).__name__}: {error})"
+    return f"{number} experiments run one by one: {reason}."
+
+
+def part_of(
+    watch: Callable[[float], object] | None, first: int, number: int, total: int
+) -> Callable[[float], object]:
+    """Return a function that maps the progress of some experiments to overall progress."""
+    return lambda share: watch and watch((first + share * number) / total)
+
+
+# ---- a stack ---------------------------------------------------------------------------------------------------
+
+
+class Population:
+    """Trials that train as one stack.
+
+    Args:
+        simulations: experiments that differ only in numbers.
+        memory: maximum bytes of rows to keep; trials that need more train as several stacks.
+        divisible: train as ``splittable_stacks.py`` says.
+
+    Raises:
+        NotStackable: they differ in something else.
+    """
+
+    def __init__(
+        self, simulations: Sequence[Simulation], memory: int = MEMORY, divisible: bool = False
+    ) -> None:
+        reason = stackable(simulations)
+        if reason:
+            raise NotStackable(reason)
+        self.simulations = list(simulations)
+        self.memory = memory
+        self._divisible = divisible
+        self._planned: RoundPlan | None = None
+
+    @torch_defaults()
+    @emptying_cache()
+    def run(self, watch: Callable[[float], object] | None = None) -> list[Result]:
+        """Run all trials to their end.
+
+        Args:
+            watch: called after each round with the share of all rounds that are done.
+
+        Returns:
+            Their results, in order. The metric ``seconds`` is each trial's even share of the stack's time.
+
+        Raises:
+            NotStackable: a client function cannot be run on a stack.
+        """
+        results: list[Result] = []
+        number = len(self.simulations)
+        with threads(self.simulations[0].placement.threads):
+            while len(results) < number:
+                stack = self.begin(len(results))
+                stack.advance(
+                    self.simulations[0].rounds, part_of(watch, len(results), len(stack.trials), number)
+                )
+                results += [trial.result() for trial in stack.trials]
+                stack.release()
+        return results
+
+    @torch_defaults()
+    def begin(self, first: int) -> Lockstep:
+        """Return the stack of as many trials from this one on as fit into memory."""
+        simulations = self.simulations[first : first + self._most()]
+        return Lockstep(self.ready, simulations, self._block(), self._plan, self._divisible)
+
+    @functools.cached_property
+    def ready(self) -> Prepared:
+        """The first experiment, prepared in a form that stacks."""
+        sim = self.simulations[0]
+        ready = prepare(sim, try_rule=find_rule_obstacle)
+        ready.require_step()
+        # The clients of a single run may be too few for a stack, but here those of all trials share it.
+        chosen = ready.form == "loop" and sim.execution.form == "auto"
+        alone_on_gpu = ready.device != "cpu" and ready.block == 1 and not ready.network.loss.of_batch
+        if chosen and (alone_on_gpu or suits_a_stack(ready.network, usual_batch(ready.shards, sim.local))):
+            stacked = prepare(sim.replaced({"execution.form": "stacked"}), try_rule=find_rule_obstacle)
+            ready = replace(stacked, block=ready.block)  # a guarded rule gets the blocks of a single run
+        if not FORMS[ready.form].stacks:
+            raise NotStackable(
+                f"its network trains one client after the other (execution.backend is {ready.form})"
+            )
+        require_agreement(self.simulations, ready.device)
+        return ready
+
+    def _state(self) -> int:
+        """Return the size of a row's optimiser state, in the trial where it is largest."""
+        x_P = self.ready.network.initial()
+        return max(state_width(simulation.local.optimizer, x_P) for simulation in self.simulations)
+
+    def _trial_bytes(self, simulation: Simulation) -> float:
+        """Return the memory that a trial adds to a stack. The data and the block in training are shared."""
+        ready = replace(self.ready, simulation=simulation)
+        sizes = ready.sizes
+        unused = simulation.rule.kept_rows - count_kept_rows(simulation.rule)
+        kept = ready.shards.number * (sizes.kept_client + sizes.maybe_kept - unused * sizes.model)
+        gathered = ready.cohort if simulation.rule.gathers else 0
+        return kept + (gathered + TRIAL_MODELS) * sizes.model
+
+    @torch_defaults()
+    def require_gain(self) -> None:
+        """Refuse trials that gain nothing from a stack: compiled loops train them row by row, and they keep many."""
+        first = self.simulations[0]
+        with threads(first.placement.threads):
+            is_alone = self.ready.form == "fused" and self._trial_bytes(first) > ALONE
+        if is_alone:
+            raise NotStackable("their clients keep so much that this is as fast, and needs less memory")
+
+    def _most(self) -> int:
+        """The number of trials that fit into memory at once."""
+        most = int(self.memory // max(map(self._trial_bytes, self.simulations)))
+        if most < 2:
+            raise NotStackable(
+                f"two of them would keep more than {self.memory / 1e9:.1f} GB of rows in this process"
+            )
+        return most
+
+    def _block(self) -> int:
+        """The number of rows in a block: on a GPU, as many clients as in a run, for all trials if these fit."""
+        ready = self.ready
+        row = ready.P
+        if not self._divisible:  # the largest state may be that of another trial
+            row += self._state()
+        steps = int(self.simulations[0].local.steps_of(ready.shards.sizes_N).max(initial=0))
+        block = largest_block(row, ready.device, steps, ready.form)
+        if ready.device == "cpu":
+            return block
+        return max(block, min(len(self.simulations) * block, self.memory // (4 * row)))
+
+    def _plan(self, round: int) -> RoundPlan:
+        """The cohort of all trials, in one block that the stack divides itself."""
+        if self._planned is None or self._planned.round != round:
+            self._planned = replace(self.ready, block=self.ready.cohort).plan(round)
+        return self._planned
+
+
+class StackRun:
+    """A stack as a ``Resumable``. Trials that do not fit into memory together train in parts, one after the other."""
+
+    def __init__(
+        self, simulations: Sequence[Simulation], watch: Progress | None = None, divisible: bool = False
+    ) -> None:
+        self.population = Population(simulations, divisible=divisible)
+        self._watch = watch
+        self._ended: list[list[dict[str, Any]]] = []  # the rows of the trials in earlier parts
+        self._part: Lockstep | None = None
+
+    @property
+    def curves(self) -> list[list[dict[str, Any]]]:
+        """The rows of metrics of each trial that has begun."""
+        return self._ended + [trial.coordinator.rows for trial in (self._part.trials if self._part else ())]
+
+    @property
+    def round(self) -> int:
+        """The mean rounds of all trials so far."""
+        simulations = self.population.simulations
+        in_part = self._part.round * len(self._part.trials) if self._part else 0
+        return (len(self._ended) * simulations[0].rounds + in_part) // len(simulations)
+
+    def advance(self, pauses: Callable[[], bool]) -> bool:
+        """Train until ``pauses()`` after a round, or to the end; return whether all trials have ended."""
+        number = len(self.population.simulations)
+        while len(self._ended) < number:
+            part = self._part = self._part or self.population.begin(len(self._ended))
+            watch = part_of(self._watch, len(self._ended), len(part.trials), number)
+            part.advance(self.population.simulations[0].rounds, watch, pauses)
+            if not part.over:
+                return False
+            for trial in part.trials:
+                trial.result()  # a stop rule may ask for a last evaluation
+            self._ended = self.curves
+            self._part = None
+            part.release()
+        return True
+
+    def save(self, root: Path) -> None:
+        """Write the metrics of the parts that have ended, and the state of the one in progress."""
+        facts = {"ended": json.dumps(self._ended), "round": self._part.round if self._part else 0}
+        (root / FACTS).write_text(json.dumps(facts))
+        if self._part:
+            self._part.save(root)
+
+    def load(self, root: Path) -> None:
+        """Continue from what ``save`` wrote."""
+        facts = read_facts(root, ended=str, round=int)
+        self._ended = json.loads(facts["ended"])
+        if facts["round"]:
+            self._part = self.population.begin(len(self._ended))
+            self._part.load(root, facts["round"])
+
+    def close(self) -> None:
+        """Free the stack's memory, and forget its progress."""
+        self._ended, self._part = [], None

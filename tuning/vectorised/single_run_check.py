@@ -1,0 +1,172 @@
+"""The law that vectorised runs give the results of single ones. The user's parts are vectorised only if it holds."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+from raysim._clients.backends import FORMS
+from raysim._coordinator.invariants.compare_runs import MODEL, Observed, clear_difference, nudge_model
+from raysim._coordinator.invariants.findings import own_parts, try_laws
+from raysim._coordinator.invariants.invariants import Breach, describe_error, ignores_blocks
+from raysim._coordinator.invariants.small_experiment import (
+    METHOD,
+    ROUNDS,
+    Specimen,
+    leave_no_trace,
+    shrink,
+    variables_of,
+)
+from raysim._coordinator.prepare import Prepared
+from raysim._core.files import job_input_cache
+from raysim._core.server import Server
+from raysim._core.user_code.saved_variables import SavedVariables
+from raysim._experiment.simulation import Simulation
+
+from .eligibility import differences, stackable
+from .lockstep import Lockstep
+from .merge_hyperparameters import NotStackable
+from .user_rules import is_guarded
+
+CURE = (
+    "In vectorised runs a number is a column [C, 1], and a vector of the server is rows [C, P]. Work along the last "
+    "axis, as in .norm(dim=-1, keepdim=True), and do not write to these values. Or write stacks = False in the rule."
+)
+_FLOAT = re.compile(r"\d+\.\d+(e[-+]\d+)?|\d+e[-+]\d+|0x\w+")
+_VERDICTS: dict[tuple[object, ...], str] = {}
+"""Why runs may not be vectorised, or "", by ``_verdict_key``."""
+
+
+def unproven_parts(simulation: Simulation) -> list[str]:
+    """Return the names of the user's parts, unless a guarded rule is the only one."""
+    parts = own_parts(simulation)
+    parts.pop("loss", None)  # it sees one client's batch either way
+    if list(parts) == ["rule"] and is_guarded(simulation.rule):
+        return []
+    return list(parts.values())
+
+
+def require_agreement(simulations: Sequence[Simulation], device: str) -> None:
+    """Raise NotStackable unless small copies of some of these runs give the same results together as alone."""
+    first = simulations[0]
+    names = " and ".join(unproven_parts(first)) or (is_guarded(first.rule) and type(first.rule).__name__)
+    if not names:
+        return
+    variables = variables_of(simulations)
+    if variables.lasting:
+        raise NotStackable(
+            f"{names} cannot be tried without leaving traces, because of its '{variables.lasting}'"
+        )
+    if device != "cpu" and is_guarded(first.rule) and any(name == "on_gpu" for _, name in variables.names):
+        raise NotStackable(f"{names} trains at the server, which has no GPU in vectorised runs")
+    key = _verdict_key(simulations, variables)
+    if key not in _VERDICTS:
+        some = [simulations[i] for i in sorted({0, len(simulations) // 2, len(simulations) - 1})]
+        with leave_no_trace(variables):
+            specimen = Specimen.of(first, variables, device=device)
+            _VERDICTS[key] = _find_objection(
+                specimen, [shrink(sim, specimen.level, device) for sim in some], names
+            )
+    if _VERDICTS[key]:
+        raise NotStackable(_VERDICTS[key])
+
+
+def _find_objection(specimen: Specimen, simulations: Sequence[Simulation], names: str) -> str:
+    """Return why these small runs may not be vectorised, or ""."""
+    try:
+        difference = _difference(specimen, simulations)
+    except NotStackable as refusal:
+        if unproven_parts(specimen.simulation):  # runs with other numbers may pass
+            raise
+        return str(refusal)
+    if difference:
+        cure = f". {CURE.rstrip('.')}" if unproven_parts(specimen.simulation) else ""
+        return f"when runs of {names} are vectorised, {difference}{cure}"
+    # A stack puts other clients into a block than a single run does.
+    laws = {"blocks": ignores_blocks} if is_guarded(specimen.simulation.rule) else {}
+    return "".join(str(each).rstrip(".") for each in try_laws(specimen, laws) if each.status == "broken")
+
+
+def _verdict_key(simulations: Sequence[Simulation], variables: SavedVariables) -> tuple[object, ...]:
+    """Return what stacks must have in common to share a verdict: job, code, and all values that they do not vary."""
+    inputs = job_input_cache.CURRENT.get()  # between two jobs, a notebook may change what the code reads
+    code = frozenset(function.__code__ for function in variables.functions)
+    words = [repr([getattr(sim, field) for field in (*METHOD, "model")]).split() for sim in simulations]
+    # A guarded rule's verdict holds for all numbers, and any part of a stack.
+    if not unproven_parts(simulations[0]):
+        return (
+            inputs and inputs.folder,
+            code,
+            _FLOAT.sub("", " ".join(words[0])),
+            repr(simulations[0].execution),
+        )
+    fixed = tuple(each[0] for each in zip(*words, strict=False) if len(set(each)) == 1)
+    return inputs and inputs.folder, code, fixed, *sorted(differences(simulations))
+
+
+def vectorises(specimen: Specimen) -> Breach | str | None:
+    """The law for one experiment, beside a copy with other values of its learning rate and its parts' numbers."""
+    sim = other = specimen.simulation.replaced(probes=())
+    for path, part in (("local.optimizer", sim.local.optimizer), ("rule", sim.rule)):
+        for name, value in vars(part).items():
+            if isinstance(value, float):
+                with contextlib.suppress(ValueError):  # the field does not allow that value
+                    other = other.replaced({f"{path}.{name}": 0.7 * value})
+    if reason := stackable([sim, other]):
+        return reason
+    try:
+        difference = _difference(specimen, [sim, other])
+    except NotStackable as refusal:
+        if refusal.__cause__ is None:
+            return str(refusal)
+        difference = describe_error(refusal)
+    if not difference:
+        return None
+    if is_guarded(sim.rule) and not unproven_parts(sim):  # it has not claimed to keep this law
+        return f"its runs train one by one, since beside another run {difference}"
+    return Breach(f"beside a run with other numbers, {difference}", CURE)
+
+
+def _difference(specimen: Specimen, simulations: Sequence[Simulation]) -> str:
+    """Return a clause about a run whose model differs in the stack; "" if there is none.
+
+    Raises:
+        NotStackable: they cannot train together, or too few of them stay finite to tell.
+    """
+    ready = specimen.ready
+    if not FORMS[ready.form].stacks:
+        try:
+            ready = specimen.prepare(specimen.simulation.replaced({"execution.form": "stacked"}))
+        except ValueError:
+            raise NotStackable("its network trains one client after the other") from None
+    together = functools.cache(functools.partial(_run_together, specimen, ready, simulations))
+    compared = 0
+    for place, sim in enumerate(simulations):
+        single = replace(ready, simulation=sim, setup=replace(ready.setup, local=sim.local))
+        alone = functools.cache(specimen.runner(single, MODEL.__eq__))
+        if not alone(0)[MODEL].isfinite().all():
+            continue
+        compared += 1
+        if difference := clear_difference(alone, lambda start, place=place: together(start)[place]):
+            return difference
+    if not compared and unproven_parts(specimen.simulation):
+        raise NotStackable("the runs that were to show whether they can be vectorised have diverged")
+    return ""
+
+
+def _run_together(
+    specimen: Specimen, ready: Prepared, simulations: Sequence[Simulation], start: int
+) -> list[Observed]:
+    specimen.variables.restore()
+    plan = functools.cache(replace(ready, block=ready.cohort).plan)
+    seldom = [sim.replaced(evaluate_every=ROUNDS + 1, rounds=ROUNDS + 1) for sim in simulations]
+    stack = Lockstep(replace(ready, simulation=seldom[0]), seldom, 2 * len(seldom), plan)
+    x_P = nudge_model(ready.initial(), start)
+    for trial in stack.trials:
+        trial.coordinator.server = Server(x_P.clone())
+    stack.advance(ROUNDS)
+    stack.release()
+    return [{MODEL: ready.layout.trained(trial.server.x_P - x_P)} for trial in stack.trials]

@@ -1,0 +1,49 @@
+"""Which runs form a divisible stack: one whose trials have the same bits in any part of it.
+
+An ordinary stack rounds differently from its parts. The number of its trials decides which clients share a block, and
+so the order of their sum; the shapes of the products in training and evaluation; and whether the first layer is
+factored. And a number in which the trials differ becomes a column of float32.
+
+In a divisible stack each trial has its own blocks, sums, evaluations and audits. The trials share only what is derived
+from the data: cohorts, batches and the products of examples. That is all that compiled loops gain from a stack, since
+they train row by row. The other forms gain from larger tensors, so their stacks are never divisible.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raysim._clients.hardware.threads import threads
+from raysim._clients.hardware.torch_defaults import torch_defaults
+from raysim._coordinator.invariants.on_gpu import find_rule_obstacle
+from raysim._coordinator.prepare import prepare
+from raysim._experiment.simulation import Simulation
+
+from .eligibility import stackable
+from .single_run_check import unproven_parts
+from .user_rules import count_kept_rows, is_guarded
+
+
+def may_be_divisible(simulation: Simulation) -> bool:
+    """Return whether an experiment's fields allow it. The rows that clients keep lie in one tensor for all trials."""
+    keeps_rows = count_kept_rows(simulation.rule) or simulation.uplink or simulation.local.keep_state
+    if keeps_rows or simulation.placement.device == "cuda":
+        return False
+    return not (stackable([simulation]) or unproven_parts(simulation))
+
+
+@torch_defaults()
+def is_divisible(simulations: Sequence[Simulation]) -> bool:
+    """Return whether a stack is divisible; if so, each part of it is too. This reads the data."""
+    if not all(map(may_be_divisible, simulations)):
+        return False
+    with threads(simulations[0].placement.threads):
+        blocks = set()
+        for sim in simulations:
+            ready = prepare(sim, try_rule=find_rule_obstacle)
+            if ready.form != "fused" or ready.sizes.kept_client:
+                return False
+            blocks.add(ready.block)
+    return len(blocks) == 1 or not is_guarded(
+        simulations[0].rule
+    )  # such a rule gets the first trial's blocks

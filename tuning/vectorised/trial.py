@@ -1,0 +1,290 @@
+"""One trial of a population: an experiment whose clients are computed together with those of other trials.
+
+A trial's rule runs in a thread of its own. When it calls its clients, the thread waits until the stack has computed the
+answers of all trials. Only one thread runs at a time, so that nothing depends on their order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from concurrent.futures import Executor, Future
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from queue import SimpleQueue
+from typing import Any, Protocol
+
+import numpy as np
+from torch import Tensor
+
+from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
+from raysim._clients.round_plan import RoundPlan, lr_of_round
+from raysim._clients.rows.gossip_mixing import Mixing
+from raysim._clients.rows.personal_layers import whole_model
+from raysim._clients.worker import Host
+from raysim._coordinator.audit.on_worker import Audit
+from raysim._coordinator.coordinator import Coordinator
+from raysim._coordinator.listeners.events import EventLog
+from raysim._coordinator.prepare import Prepared
+from raysim._coordinator.privacy.guarantee import Guarantee
+from raysim._coordinator.rounds.unused_settings import check_training
+from raysim._core.server import Server
+from raysim._exchange.channel.async_arrivals import Arrivals
+from raysim._exchange.channel.clients import Clients
+from raysim._exchange.channel.exchange import Exchange, Partial
+from raysim._exchange.clock.base_classes import NoMoreRounds
+from raysim._experiment.result import Result
+from raysim._experiment.rule_checks import warn_of_unread
+from raysim._experiment.storage.checkpoint import Checkpoint
+from raysim._report.events import Event, Warned
+
+from .merge_hyperparameters import NotStackable
+
+
+@dataclass(frozen=True)
+class Mix:
+    """A request to average rows that clients keep with those of their neighbours.
+
+    Args:
+        name: name of the rows.
+        mixing: the mixing weights.
+    """
+
+    name: str
+    mixing: Mixing
+
+
+@dataclass(frozen=True)
+class Fetch:
+    """A request for rows that some clients keep.
+
+    Args:
+        name: name of the rows.
+        ids: the clients' ids.
+    """
+
+    name: str
+    ids: np.ndarray
+
+
+Request = Exchange | Mix | Fetch
+Measured = tuple[float, float | None]
+"""Loss and accuracy on a set."""
+
+
+class Stack(Protocol):
+    """The clients of all trials; see ``stack.py``."""
+
+    host: Host
+
+    def answers(self, calls: Sequence[Any], trials: Sequence[int]) -> list[Any]:
+        """Return the answers to requests of one kind, in order."""
+        ...
+
+
+class TrialFleet:
+    """The clients of a trial as its coordinator sees them.
+
+    During a round it forwards requests, and waits for the answers. Between rounds it asks the stack directly.
+
+    Args:
+        stack: the clients of all trials.
+        number: number of the trial.
+    """
+
+    keeps_rows = False  # the stack keeps the rows in this process, so no dying actor can lose them
+
+    def __init__(self, stack: Stack, number: int) -> None:
+        self._stack = stack
+        self._number = number
+        self.requests: SimpleQueue[Request | None] = SimpleQueue()
+        self.answers: SimpleQueue[Any] = SimpleQueue()
+        self.closed = False
+        self.in_round = False
+        self.measured: Callable[[str], Measured] | None = None  # while its row of metrics is made
+
+    @property
+    def kernels(self) -> list[dict[str, str]]:
+        """Return nothing, since a trial has no folder to record it in."""
+        return []
+
+    def _ask(self, request: Request) -> Any:
+        if not self.in_round:
+            return self._stack.answers([request], [self._number])[0]
+        if not self.closed:
+            self.requests.put(request)
+            answer = self.answers.get()
+            if not self.closed:
+                return answer
+        raise RuntimeError("the vectorised group has ended")
+
+    def exchange(self, exchange: Exchange) -> list[Partial]:
+        """Run a client function on the cohort."""
+        return [self._ask(exchange)]
+
+    def mix(self, name: str, mixing: Mixing) -> int:
+        """Average rows of neighbours; returns their width."""
+        return self._ask(Mix(name, mixing))
+
+    def fetch(self, name: str, ids: np.ndarray) -> Tensor:
+        """Return rows of some clients."""
+        return self._ask(Fetch(name, ids))
+
+    def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> Measured:
+        """Return what the stack measures for the global models of all trials together; refuse during a round."""
+        if self.measured is None:
+            raise NotStackable("the rule evaluates models")
+        return self.measured(part)
+
+    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
+        """Score a model on each example of a set; refuse during a round."""
+        if self.in_round:
+            raise NotStackable("the rule evaluates models")
+        host = self._stack.host
+        numbers = chunks(host.dataset, host.examples.shards, part)
+        return EvalResults.from_parts(host.scores(x_P, numbers, part, outputs))
+
+    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+        """Return nothing, since the stack is audited as a whole."""
+        return ""
+
+    def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
+        """Refuse: the stack holds the rows of all trials."""
+        raise NotStackable("its workers fail and join")
+
+    def save_rows(self, folder: Path) -> int:
+        """Refuse: the stack holds the rows of all trials."""
+        raise NotStackable("it writes checkpoints")
+
+    def load_rows(self, files: list[Path]) -> None:
+        """Do nothing: the stack loads the rows of all trials."""
+
+    def close(self) -> None:
+        """End the thread that waits for an answer."""
+        self.closed = True
+        self.answers.put(None)
+
+
+class StackMember:
+    """One experiment of a population.
+
+    Args:
+        ready: the prepared experiment.
+        number: number of the trial.
+        start: its own copy of the first server.
+        plan: returns the cohort of a round without simulated time, which is the same in all trials.
+        stack: the clients of all trials.
+    """
+
+    def __init__(
+        self, ready: Prepared, number: int, start: Server, plan: Callable[[int], RoundPlan], stack: Stack
+    ) -> None:
+        self.number = number
+        self.fleet = TrialFleet(stack, number)
+        self._common_plan = plan
+        self.coordinator = Coordinator(ready, self.fleet, EventLog(_pass_warning))
+        self.coordinator.server = start
+        self.coordinator.rounds.ready = replace(ready, block=ready.cohort)  # the stack makes its own blocks
+        self.coordinator.rounds.recording = False
+        self.diverged = False
+        self._clients: Clients | Arrivals | None = None
+        self._after: Future[Server] | None = None
+        warn_of_unread(ready.simulation)
+        Guarantee(ready).warn_of_measurements()
+
+    @property
+    def server(self) -> Server:
+        """The server after the rounds so far."""
+        return self.coordinator.server
+
+    @property
+    def over(self) -> bool:
+        """True if this trial has no more rounds, even if others do."""
+        return self.diverged or bool(self.coordinator.ending.reason)
+
+    def begin_round(self, threads: Executor) -> Request | None:
+        """Start the next round; returns its first request to the clients, or None if the round has ended."""
+        self.fleet.in_round = True
+        self._after = threads.submit(self._step)
+        return self.fleet.requests.get()
+
+    def _step(self) -> Server:
+        try:
+            self._clients = self._next_clients()
+            return self.coordinator.step(clients=self._clients)
+        except NoMoreRounds as error:
+            raise NotStackable(f"the clients run out ({str(error).rstrip('.')})") from None
+        finally:
+            self.fleet.in_round = False
+            self.fleet.requests.put(None)
+
+    def _next_clients(self) -> Clients | Arrivals:
+        """Return the next cohort. In simulated time each trial has its own clock, and may count other clients."""
+        run = self.coordinator
+        if run.ready.times:
+            return run.clients()
+        plan = self._common_plan(self.server.round)
+        lr = lr_of_round(run.simulation.local, run.ready.shards, plan.round)
+        return run.rounds.clients(replace(plan, lr=lr), self.server)
+
+    def resume_round(self, answer: Any) -> Request | None:
+        """Answer the last request; returns the next one, or None if the round has ended."""
+        self.fleet.answers.put(answer)
+        return self.fleet.requests.get()
+
+    def end_round(self, seconds: float) -> bool:
+        """Count the round that has ended; returns whether the trial's model is to be evaluated."""
+        assert self._after is not None
+        after = self._after.result()
+        assert self._clients is not None
+        check_training(self.coordinator.ready, self._clients, self.server, after)
+        verdict = self.coordinator.accept(after, self._clients, seconds)
+        if verdict == "diverged":
+            self.coordinator.diverge(self._clients)
+            self.diverged = True
+            return False
+        if verdict == "over budget":  # the round before was the last one
+            self._clients = None
+            return self.coordinator.rows[-1]["round"] < self.server.round
+        return self.coordinator.is_evaluated(after.round)
+
+    def record_metrics(self, measured: Callable[[str], Measured]) -> None:
+        """Record an evaluation of the model, given its loss and accuracy by the name of a set."""
+        self.fleet.measured = measured
+        self.coordinator.measure_model(self._clients)
+        self.fleet.measured = None
+
+    def facts(self) -> dict[str, Any]:
+        """Return what a checkpoint records besides the server."""
+        run = self.coordinator
+        facts = {"rows": list(run.rows), "tally": asdict(run.tally), "measured": run.measured}
+        return facts | {"diverged": self.diverged, "ending": run.ending.reason}
+
+    def restore(self, saved: Checkpoint) -> None:
+        """Continue from a checkpoint with ``facts``."""
+        self.coordinator.record.last = saved
+        self.coordinator.restore()
+        self.coordinator.ending.reason = saved.manifest["ending"]
+        self.diverged = saved.manifest["diverged"]
+
+    def result(self) -> Result:
+        """Return the result of a trial that has ended."""
+        run = self.coordinator
+        if self.diverged:
+            return Result(
+                run.simulation, "diverged", run.rows, whole_model(self.server), None, run.tally.seconds
+            )
+        end = run.run(0)
+        return Result(
+            run.simulation,
+            end.status,
+            end.rows,
+            whole_model(end.server),
+            None,
+            end.seconds,
+            reason=end.reason,
+        )
+
+
+def _pass_warning(event: Event) -> None:
+    if isinstance(event, Warned):
+        event.record.warn(stacklevel=2)
