@@ -118,7 +118,7 @@ class ActorPool:
     def _take(self, setup: Setup, tell: Callable[[str], Any]) -> None:
         """Put the experiment into the object store."""
         self.setup, self.tell = setup, tell
-        self.form = setup.form
+        self.backend = setup.backend
         data = setup.dataset
         arrays = (data.x_train, data.y_train, data.x_test, data.y_test)
         self._arrays = [ray.put(a if isinstance(a, FileArray) else np.ascontiguousarray(a)) for a in arrays]
@@ -210,8 +210,8 @@ class ActorPool:
         if not indices:
             return
         self._hear(calls)
-        if self.form != self.setup.form:
-            self._set_form(indices)
+        if self.backend != self.setup.backend:
+            self._set_backend(indices)
         places = self.get([self.actors[i].node.remote() for i in indices])
         here = ray.get_runtime_context().get_node_id()
         self.kernels += [kernels for _, kernels in places]
@@ -232,10 +232,10 @@ class ActorPool:
 
     def _hear(self, calls: list[Any]) -> None:
         """Pass on the warnings of actors that were set up; if one of them cannot stack the network, none does."""
-        answers = self.get(calls)
-        warn_of(record for _, records in answers for record in records)
-        if self.form != "loop" and any(form == "loop" for form, _ in answers):
-            self.set_form("loop")
+        replies = self.get(calls)
+        warn_of(record for _, records in replies for record in records)
+        if self.backend != "loop" and any(backend == "loop" for backend, _ in replies):
+            self.set_backend("loop")
 
     def replace_dead(self, error: BaseException) -> str:
         """Replace actors that do not answer until all do. Return a message that names them."""
@@ -282,13 +282,13 @@ class ActorPool:
         answered, _ = ray.wait(list(calls.values()), num_returns=len(calls), timeout=placement_groups.START)
         return [i for i, call in calls.items() if call not in answered or not is_alive(call)]
 
-    def set_form(self, form: str) -> None:
-        """Change the execution form, also of replacements."""
-        self.form = form
-        self._set_form(self.present)
+    def set_backend(self, backend: str) -> None:
+        """Change the backend, also of replacements."""
+        self.backend = backend
+        self._set_backend(self.present)
 
-    def _set_form(self, indices: list[int]) -> None:
-        self.get([self.actors[i].call.remote("set_form", self.form) for i in indices])
+    def _set_backend(self, indices: list[int]) -> None:
+        self.get([self.actors[i].call.remote("set_backend", self.backend) for i in indices])
 
     def close(self) -> None:
         """End the actors, or let them wait for the next run if ``Reserved.again`` is set."""
@@ -336,7 +336,7 @@ class ActorPool:
         return dict(zip(actors, self.between.send(array, [self.nodes[i] for i in actors]), strict=True))
 
     def post(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Posted]:
-        """Send the results of those calls of a host's method that can go directly to the actor that needs them."""
+        """Send the results of those calls of a worker's method that can go directly to the actor that needs them."""
         nodes = {pair: (self.nodes[pair[0]], self.nodes[pair[1]]) for pair in calls}
         direct = [pair for pair in calls if self.between.can_post(*nodes[pair])]
         posted = self.between.post(method, {nodes[pair]: calls[pair] for pair in direct})
@@ -366,14 +366,14 @@ class ActorPool:
         self.between.expire(unpacked.large_arrays)
         requests = unpacked.pack(self.store)
         before({i: beside for i, (_, beside) in requests.items()})
-        answers, reduced = (self._combine_rows if exchange.combine else self._add_sums)(exchange, requests)
-        found = [(partial, memories[i]) for i, (partial, _) in zip(requests, answers, strict=True)]
-        partials = transport.unpack_answers(
+        replies, reduced = (self._combine_rows if exchange.combine else self._add_sums)(exchange, requests)
+        found = [(partial, memories[i]) for i, (partial, _) in zip(requests, replies, strict=True)]
+        partials = transport.unpack_replies(
             [*found, *((each, None) for each in reduced)], exchange.plan.blocks
         )
         if exchange.combine:
             partials[0].rows = partials[-1].rows
-        return list(zip(partials, (records for _, records in answers), strict=False))
+        return list(zip(partials, (records for _, records in replies), strict=False))
 
     def _add_sums(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
         """Call the actors. Return their answers, and the sums that were added before they reached the head.
@@ -392,20 +392,20 @@ class ActorPool:
                 lone[node] = actors[0]
             elif holds or len(actors) > (1 if self.heavy else MANY):
                 apart = [self._call_with_results(i, "exchange_apart", 2, requests[i]) for i in actors]
-                calls |= {i: answer for i, (answer, _) in zip(actors, apart, strict=True)}
+                calls |= {i: reply for i, (reply, _) in zip(actors, apart, strict=True)}
                 added[node] = relay.add_on_node.remote(blocks, holds, *(sums for _, sums in apart))
         called = [calls.get(i) or self._call(i, *requests[i]) for i in requests]
-        answers = dict(zip(requests, self._answers(called), strict=True))
+        replies = dict(zip(requests, self._replies(called), strict=True))
         sums = dict(zip(added, self.get(list(added.values())), strict=True)) if added else {}
         for node, i in lone.items():
-            answers[i], sums[node] = answers[i]
+            replies[i], sums[node] = replies[i]
         held = {node: each for node, each in sums.items() if column_slices.wide_bytes(each)}
         reduced = [each for node, each in sums.items() if node not in held]
         if len(held) > 1:
             reduced.append(self.between.add(held, blocks))
         else:
             reduced += [self.get(self.between.relay(node).take_held.remote()) for node in held]
-        return list(answers.values()), list(map(Partial, reduced))
+        return list(replies.values()), list(map(Partial, reduced))
 
     def _combine_rows(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
         """Call the actors, and let some of them combine a slice of all rows each. Return answers and result."""
@@ -438,15 +438,15 @@ class ActorPool:
             line.call(call)
         return line
 
-    def _answers(self, calls: list[Any]) -> list[Any]:
-        by_line = {i: self._answer(call) for i, call in enumerate(calls) if isinstance(call, Line)}
+    def _replies(self, calls: list[Any]) -> list[Any]:
+        by_line = {i: self._reply(call) for i, call in enumerate(calls) if isinstance(call, Line)}
         by_ray = [call for call in calls if not isinstance(call, Line)]
         rest = iter(self.get(by_ray) if by_ray else [])
         return [by_line[i] if i in by_line else next(rest) for i in range(len(calls))]
 
-    def _answer(self, line: Line) -> Any:
+    def _reply(self, line: Line) -> Any:
         try:
-            return line.answer(self.placement.timeout)
+            return line.reply(self.placement.timeout)
         except TimeoutError:
             raise _timeout(self.placement.timeout) from None
         except (EOFError, OSError):

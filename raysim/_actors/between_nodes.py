@@ -122,10 +122,10 @@ class BetweenNodes:
         entries: dict[str, bytes] = {}
         while True:  # until all are connected, or one gives up
             calls = [self.relay(node).meet.remote(entries) for node in self._nodes]
-            answers = [link.meet(entries), *self._get(calls)]
-            if all(is_done for _, is_done in answers):
+            replies = [link.meet(entries), *self._get(calls)]
+            if all(is_done for _, is_done in replies):
                 return link
-            entries = {key: value for known, _ in answers for key, value in known.items()}
+            entries = {key: value for known, _ in replies for key, value in known.items()}
 
     # ---- to the nodes ---
 
@@ -176,7 +176,7 @@ class BetweenNodes:
         return are_alone and self.model_bytes > HEAVY and self.is_connected()
 
     def post(self, method: str, arguments: Mapping[tuple[str, str], tuple[Any, ...]]) -> list[Posted]:
-        """Send the results of a host's method from node to node, and return how their actors read them.
+        """Send the results of a worker's method from node to node, and return how their actors read them.
 
         Args:
             method: returns rows.

@@ -1,4 +1,4 @@
-"""A client actor: a host in a Ray worker process. A plain class, which ``actor_pool.py`` wraps for Ray."""
+"""A client actor: a worker in a Ray worker process. A plain class, which ``actor_pool.py`` wraps for Ray."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ from raysim._clients.hardware.hardware_fingerprint import kernels
 from raysim._clients.hardware.threads import put_back, use
 from raysim._clients.hardware.torch_defaults import torch_defaults
 from raysim._clients.neural_network.tensors import as_tensor
-from raysim._clients.worker import Host, Setup
+from raysim._clients.worker import ClientWorker, Setup
 from raysim._coordinator.audit.on_worker import Audit, find_fault
 from raysim._coordinator.listeners.events import hear_warnings
 from raysim._core.machine import large_vectors
 from raysim._core.plugin import ConfigError
 from raysim._core.warning_categories import WarningRecord, records_of
 from raysim._exchange.channel.at_server.server_training import work_on
-from raysim._exchange.channel.block_reply import answer
+from raysim._exchange.channel.block_reply import reply
 from raysim._exchange.channel.exchange import HEAVY, Partial
 from raysim._experiment.storage import checkpoint, remote_rows
 from raysim._experiment.storage.remote_rows import RowFile
@@ -83,7 +83,7 @@ def with_warnings(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class ClientActor:
-    """Hosts clients in this process. Arguments as for ``set_up``; without any, the experiment follows later."""
+    """Workers clients in this process. Arguments as for ``set_up``; without any, the experiment follows later."""
 
     def __init__(
         self, setup: Setup | None = None, threads: int | None = None, fraction: float = 0.0, *arrays: AnyArray
@@ -104,7 +104,7 @@ class ClientActor:
     @with_warnings
     @one_at_a_time
     def set_up(self, setup: Setup, threads: int | None, fraction: float, *arrays: AnyArray) -> str:
-        """Host an experiment, in place of the current one; return the execution form that it can use here.
+        """Host an experiment, in place of the current one; return the backend that it can use here.
 
         Args:
             setup: the experiment without its arrays.
@@ -117,7 +117,7 @@ class ClientActor:
             DataError: the experiment's data cannot be read on this node.
         """
         self.warned += snapshot.cautions()
-        self.host: Any = None  # frees its memory first
+        self.worker: Any = None  # frees its memory first
         if self.threads:
             put_back(self.threads)
         self.threads = use(threads)
@@ -134,16 +134,16 @@ class ClientActor:
                 touch(array)
         names = ("x_train", "y_train", "x_test", "y_test")
         dataset = replace(setup.dataset, **dict(zip(names, arrays, strict=True)))
-        self.host = Host(replace(setup, dataset=dataset), "cuda" if fraction > 0 else "cpu")
-        if 4 * self.host.network.P >= large_vectors.LARGE:
+        self.worker = ClientWorker(replace(setup, dataset=dataset), "cuda" if fraction > 0 else "cpu")
+        if 4 * self.worker.network.P >= large_vectors.LARGE:
             give_back()
         large_vectors.reuse(True)
-        return self.host.form_name
+        return self.worker.backend_name
 
     @one_at_a_time
     def forget(self) -> None:
         """Free the memory of the experiment, to wait for another."""
-        self.host = None
+        self.worker = None
         self.received, self.held = {}, {}
         large_vectors.reuse(False)
         gpu_memory.empty_cache()
@@ -155,7 +155,7 @@ class ClientActor:
 
     def node(self) -> tuple[str, dict[str, str]]:
         """Return the id of this node, and the kernels that compute here."""
-        return ray.get_runtime_context().get_node_id(), kernels(self.host.device.type)
+        return ray.get_runtime_context().get_node_id(), kernels(self.worker.device.type)
 
     def resident(self) -> int:
         """Return the memory of this process in bytes."""
@@ -174,25 +174,25 @@ class ClientActor:
                 with references in place of tensors.
             beside: shared values sent through the object store.
         """
-        return self._answer(call, beside, True)
+        return self._reply(call, beside, True)
 
     @with_warnings
     @one_at_a_time
-    def _answer(self, call: bytes, beside: tuple[Any, ...], shares_memory: bool) -> Partial:
+    def _reply(self, call: bytes, beside: tuple[Any, ...], shares_memory: bool) -> Partial:
         exchange = ray.cloudpickle.loads(call)
         memory = self.line.memory if self.line else None
         beside = tuple(map(self._resolve, beside))
         values = [transport.unpack_shared(value, memory, beside) for value in exchange.values]
-        host = self.host.of_kind(exchange.kind)
-        return transport.pack_answer(
-            answer(host, exchange.with_values(values)), memory if shares_memory else None
+        worker = self.worker.of_kind(exchange.kind)
+        return transport.pack_reply(
+            reply(worker, exchange.with_values(values)), memory if shares_memory else None
         )
 
     # ---- sums and rows that go to other actors ---
 
     def exchange_apart(self, call: bytes, *beside: Any) -> tuple[Any, Sums]:
         """As ``exchange``, but return the sums as a second object, which another actor of this node reads."""
-        partial, records = self._answer(call, beside, False)
+        partial, records = self._reply(call, beside, False)
         return (replace(partial, nodes={}), records), partial.nodes
 
     def exchange_and_hold(self, call: bytes, *beside: Any) -> tuple[Any, Sums]:
@@ -220,7 +220,7 @@ class ClientActor:
 
     def exchange_in_slices(self, call: bytes, count: int, *beside: Any) -> tuple[Any, ...]:
         """As ``exchange``, but return each of ``count`` slices of the clients' rows as a further object."""
-        partial, records = self._answer(call, beside, False)
+        partial, records = self._reply(call, beside, False)
         cut = [
             [column_slices.cut(rows_CP, number, count) for (rows_CP,) in partial.rows]
             for number in range(count)
@@ -262,7 +262,7 @@ class ClientActor:
         return array
 
     def post(self, ticket: int, method: str, calls: dict[int, tuple[Any, ...]], sources: list[int]) -> None:
-        """Begin to send the results of a host's method to the ranks of ``calls``, and to receive from ``sources``."""
+        """Begin to send the results of a worker's method to the ranks of ``calls``, and to receive from ``sources``."""
         try:
             transfer = self.link.post(
                 {rank: self.call(method, *each) for rank, each in calls.items()}, sources
@@ -298,41 +298,41 @@ class ClientActor:
 
     @one_at_a_time
     def call(self, method: str, *arguments: Any) -> Any:
-        """Call a method of the host, such as "mix" or "rows.give". Its warnings wait for the next call that tells."""
-        return operator.attrgetter(method)(self.host)(*map(self._resolve, arguments))
+        """Call a method of the worker, such as "mix" or "rows.give". Its warnings wait for the next call that tells."""
+        return operator.attrgetter(method)(self.worker)(*map(self._resolve, arguments))
 
     call_and_tell = with_warnings(call)
 
     def call_for_each(self, method: str, arguments: list[tuple[Any, ...]]) -> list[Any]:
-        """Return the results of several calls of a host's method."""
+        """Return the results of several calls of a worker's method."""
         return [self.call(method, *each) for each in arguments]
 
     @one_at_a_time
     def find_fault(self, audit: Audit, x: np.ndarray | Received) -> str:
-        """Run an audit on this host."""
-        return find_fault(self.host, audit, self._resolve(x))
+        """Run an audit on this worker."""
+        return find_fault(self.worker, audit, self._resolve(x))
 
     @with_warnings
     @one_at_a_time
     def on_gpu(self, call: bytes) -> Any:
         """Do some of the server's work; ``call`` has the arguments of ``work_on``, pickled."""
-        return work_on(self.host, *ray.cloudpickle.loads(call))
+        return work_on(self.worker, *ray.cloudpickle.loads(call))
 
     @one_at_a_time
     def save_rows(self, file: Path) -> int:
-        """Write this host's rows. Return the number of files."""
-        return checkpoint.save_rows(self.host.rows, file)
+        """Write this worker's rows. Return the number of files."""
+        return checkpoint.save_rows(self.worker.rows, file)
 
     @one_at_a_time
     def rows_packed(self) -> np.ndarray:
-        """Return this host's rows as the bytes of a file, for a coordinator on another node."""
-        return np.frombuffer(checkpoint.rows_packed(self.host.rows), np.uint8)
+        """Return this worker's rows as the bytes of a file, for a coordinator on another node."""
+        return np.frombuffer(checkpoint.rows_packed(self.worker.rows), np.uint8)
 
     @one_at_a_time
     def load_rows(self, files: list[Path], *contents: np.ndarray) -> np.ndarray:
-        """Replace this host's rows by those in files, or in the bytes of files. Return the ids of their clients."""
+        """Replace this worker's rows by those in files, or in the bytes of files. Return the ids of their clients."""
         contained = [*files, *(c.data for c in contents)]
-        return checkpoint.load_rows(self.host.rows, contained, self.host.examples.shards.number)
+        return checkpoint.load_rows(self.worker.rows, contained, self.worker.examples.shards.number)
 
     def find_storage_obstacle(self, url: str, token: str) -> str:
         """See ``remote_rows.find_obstacle``."""
@@ -340,14 +340,14 @@ class ClientActor:
 
     @one_at_a_time
     def upload_rows(self, url: str, name: str) -> RowFile:
-        """Write this host's rows into a checkpoint behind a URL."""
-        return remote_rows.upload(self.host.rows, url, name)
+        """Write this worker's rows into a checkpoint behind a URL."""
+        return remote_rows.upload(self.worker.rows, url, name)
 
     @one_at_a_time
     def download_rows(self, files: list[RowFile]) -> np.ndarray:
         """As ``load_rows``, from behind a URL."""
         return checkpoint.load_rows(
-            self.host.rows, remote_rows.downloaded(files), self.host.examples.shards.number
+            self.worker.rows, remote_rows.downloaded(files), self.worker.examples.shards.number
         )
 
 

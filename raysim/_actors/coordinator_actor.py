@@ -13,7 +13,7 @@ from raysim._actors.transport import wrap_for_ray
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
 from raysim._coordinator.outcome import Outcome
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._core.warning_categories import warn_of
 from raysim._report.events import Event
 
@@ -53,7 +53,7 @@ class CoordinatorActor:
             warn_of(snapshot.cautions())
         try:
             with snapshot.run_in_job():
-                outcome = conduct(
+                outcome = drive_run(
                     self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved
                 )
         finally:

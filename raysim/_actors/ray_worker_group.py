@@ -1,4 +1,4 @@
-"""The fleet on Ray: client actors on CPUs or fractions of GPUs, with one call per actor and exchange.
+"""The worker group on Ray: client actors on CPUs or fractions of GPUs, with one call per actor and exchange.
 
 Actors send sums over their clients, not rows. Rows that clients keep from round to round stay on the actor that trained
 them last. Those that a new cohort needs elsewhere move from actor to actor: on a cluster, already during the round
@@ -56,8 +56,8 @@ def _by_actor(moves: list[Move]) -> dict[int, tuple[list[Move], list[Move]]]:
     return grouped
 
 
-class RayFleet:
-    """Client actors as a fleet; see ``RunFleet``.
+class RayWorkerGroup:
+    """Client actors as a worker group; see ``RunWorkerGroup``.
 
     Args:
         setup: the prepared experiment.
@@ -82,22 +82,22 @@ class RayFleet:
         placement: Placement,
         tell: Callable[[str], Any] = lambda _: None,
         reserved: placement_groups.Reserved | None = None,
-    ) -> RayFleet:
+    ) -> RayWorkerGroup:
         """Start the actors; see ``ActorPool.of``."""
         return cls(setup, ActorPool.of(setup, placement, tell, reserved))
 
     @property
     def kernels(self) -> list[dict[str, str]]:
-        """See ``RunFleet``."""
+        """See ``RunWorkerGroup``."""
         return self.pool.kernels
 
     @property
-    def form(self) -> str:
-        """The execution form in use; see ``LocalFleet.form``."""
-        return self.pool.form
+    def backend(self) -> str:
+        """The backend in use; see ``LocalWorkerGroup.form``."""
+        return self.pool.backend
 
     def close(self) -> None:
-        """See ``RunFleet``."""
+        """See ``RunWorkerGroup``."""
         self.pool.close()
 
     def _replace_dead(self, error: BaseException) -> HostLost:
@@ -118,10 +118,10 @@ class RayFleet:
         return [(i, plan.part(a, b)) for i, (a, b) in zip(self.pool.by_node, runs, strict=True) if b > a]
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
-        """See ``Fleet``."""
-        return by_kind(self._answers, self.setup, exchange)
+        """See ``WorkerGroup``."""
+        return by_kind(self._replies, self.setup, exchange)
 
-    def _answers(self, exchange: Exchange) -> list[Partial]:
+    def _replies(self, exchange: Exchange) -> list[Partial]:
         try:
             if exchange.collect is not None:  # other actors may have joined since
                 holders = self._holders[exchange.collect]
@@ -130,23 +130,23 @@ class RayFleet:
             parts = self.assign_blocks(exchange.plan)
             moves = self._give_rows(parts) if self.keeps_rows else []
             if self._next_plan and self.keeps_rows and not exchange.measure:
-                answers = self._exchange_while_moving(exchange, parts, moves)
+                replies = self._exchange_while_moving(exchange, parts, moves)
             else:
                 if moves and self._has_moved_ahead and exchange.measure:
                     self._can_move_ahead = False
                 self.pool.get([call for _, call in self._take_rows(moves)])
-                answers = self.pool.exchange(exchange, parts)
+                replies = self.pool.exchange(exchange, parts)
         except LOST as error:
             raise self._replace_dead(error) from None
         if hold := exchange.hold:
             self._holders = {ticket: held for ticket, held in self._holders.items() if ticket in hold.wanted}
             self._holders[hold.ticket] = parts
-        for (i, part), (partial, records) in zip(parts, answers, strict=True):
+        for (i, part), (partial, records) in zip(parts, replies, strict=True):
             self.keeps_rows = self.keeps_rows or partial.keeps
             if partial.keeps:
                 self.owner_N[part.ids_C] = i
             warn_of(records)
-        return [partial for partial, _ in answers]
+        return [partial for partial, _ in replies]
 
     def expect_round(self, plan: Callable[[], RoundPlan]) -> None:
         """Learn how to compute the plan of the round after the one that begins now."""
@@ -212,12 +212,12 @@ class RayFleet:
             self._prefetch(ahead, shared)
             self.pool.get([call for i, call in taken if self.pool.lines[i]])  # a line would overtake them
 
-        answers = self.pool.exchange(exchange, parts, before)
+        replies = self.pool.exchange(exchange, parts, before)
         self.pool.get([call for _, call in [*taken, *self._take_rows(ahead)]])
-        return answers
+        return replies
 
     def mix(self, name: str, mixing: Mixing) -> int:
-        """See ``Fleet``. Only rows of neighbours on different actors travel, and once to each node.
+        """See ``WorkerGroup``. Only rows of neighbours on different actors travel, and once to each node.
 
         Every actor copies the rows that others need before any call changes them. Many come in several turns.
         """
@@ -260,7 +260,7 @@ class RayFleet:
         return width
 
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
-        """See ``Fleet``."""
+        """See ``WorkerGroup``."""
         owner_K = self.owner_N[ids]
         owners = np.unique(owner_K)
         try:
@@ -275,7 +275,7 @@ class RayFleet:
         return rows_KP
 
     def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
-        """See ``RunFleet``. A client without any rows gets them on the actor that has the originals."""
+        """See ``RunWorkerGroup``. A client without any rows gets them on the actor that has the originals."""
         if not self.keeps_rows:
             return []
         source_K = self.owner_N[from_K]
@@ -295,11 +295,11 @@ class RayFleet:
     # ---- evaluation and timing ---
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
-        """See ``Fleet``."""
+        """See ``WorkerGroup``."""
         return pool_scores(self._by_chunks("evaluate", x_P, part, kind))
 
     def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
-        """See ``Fleet``."""
+        """See ``WorkerGroup``."""
         return EvalResults.from_parts(self._by_chunks("scores", x_P, part, outputs, kind))
 
     def _by_chunks(self, method: str, x_P: Tensor, part: str, *more: Any) -> list[Any]:
@@ -330,7 +330,7 @@ class RayFleet:
         return self.pool.store(array, actors)
 
     def find_fault(self, audit: Audit, x_P: Tensor) -> str:
-        """See ``RunFleet``."""
+        """See ``RunWorkerGroup``."""
 
         def call() -> str:
             first = self.pool.present[0]
@@ -342,11 +342,11 @@ class RayFleet:
 
     @property
     def has_gpu(self) -> bool:
-        """See ``LocalFleet``."""
+        """See ``LocalWorkerGroup``."""
         return self.pool.placement.gpus_per_actor > 0
 
     def on_gpu(self, *arguments: Any) -> Any:
-        """See ``LocalFleet``. The first actor does the work, since the coordinator has no GPU."""
+        """See ``LocalWorkerGroup``. The first actor does the work, since the coordinator has no GPU."""
         pickled = ray.cloudpickle.dumps(arguments)
         call = lambda: self.pool.get(self.actors[self.pool.present[0]].on_gpu.remote(pickled))
         result, records = self._despite_losses(call)
@@ -365,13 +365,13 @@ class RayFleet:
                 warnings.warn(str(lost), InfrastructureWarning, stacklevel=2)
         raise AssertionError
 
-    def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
-        """See ``LocalFleet``. The first actor times them."""
+    def choose_backend(self, backends: Sequence[str], plan: RoundPlan) -> dict[str, float]:
+        """See ``LocalWorkerGroup``. The first actor times them."""
         try:
             first = self.actors[self.pool.present[0]]
-            timed = lambda form: self.pool.get(first.call.remote("time_form", form, plan.part(0, 1)))
-            seconds = {form: timed(form) for form in forms}
-            self.pool.set_form(min(seconds, key=seconds.__getitem__))
+            timed = lambda backend: self.pool.get(first.call.remote("time_backend", backend, plan.part(0, 1)))
+            seconds = {backend: timed(backend) for backend in backends}
+            self.pool.set_backend(min(seconds, key=seconds.__getitem__))
         except LOST as error:
             raise self._replace_dead(error) from None
         return seconds
@@ -379,7 +379,7 @@ class RayFleet:
     # ---- checkpoints ---
 
     def save_rows(self, folder: Path) -> int:
-        """See ``RunFleet``. Actors on this node write their own files; other rows come through the object store."""
+        """Write the clients' rows. Actors on this node write their own files; other rows pass the object store."""
         if not self.keeps_rows:
             return 0
         files = {i: folder.resolve() / f"rows-{i}.aside" for i in self.pool.present}
@@ -399,7 +399,7 @@ class RayFleet:
         return len(written)
 
     def load_rows(self, files: list[Path]) -> None:
-        """See ``RunFleet``. Files go to the actors in turn."""
+        """See ``RunWorkerGroup``. Files go to the actors in turn."""
         self._load(files, self._load_from_disk)
 
     def _load_from_disk(self, i: int, files: list[Path]) -> Any:

@@ -256,7 +256,7 @@ def as_array(x: Tensor) -> np.ndarray:
     return x.detach().cpu().contiguous().numpy()
 
 
-def pack_answer(partial: Partial, memory: SharedMemory | None) -> Partial:
+def pack_reply(partial: Partial, memory: SharedMemory | None) -> Partial:
     """Replace the tensors of an actor's answer by references to shared memory, or by arrays."""
 
     def pack(values: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -270,17 +270,17 @@ def pack_answer(partial: Partial, memory: SharedMemory | None) -> Partial:
     return replace(partial, nodes=nodes, rows=[pack(values) for values in partial.rows])
 
 
-def unpack_answers(answers: Sequence[tuple[Partial, SharedMemory | None]], blocks: int) -> list[Partial]:
+def unpack_replies(replies: Sequence[tuple[Partial, SharedMemory | None]], blocks: int) -> list[Partial]:
     """Return answers whose tensors are copies: shared memory is reused, and the object store is read-only.
 
     Sums are added where they lie instead of being copied first, and the first answer gets the result.
 
     Args:
-        answers: each with the memory that it refers to.
+        replies: each with the memory that it refers to.
         blocks: number of blocks in the cohort.
     """
     sums, partials = [], []
-    for partial, memory in answers:
+    for partial, memory in replies:
         read = lambda v, memory=memory: memory.get(v) if memory and isinstance(v, ArrayRef) else v
         sums.append({node: tuple(map(read, values)) for node, values in partial.nodes.items()})
         rows = [tuple(torch.from_numpy(np.array(read(v))) for v in values) for values in partial.rows]
@@ -333,11 +333,11 @@ class Line:
             os.close(file)
 
     def call(self, message: bytes) -> None:
-        """Send a call; ``answer`` waits for its result."""
+        """Send a call; ``reply`` waits for its result."""
         self._number += 1
         self.connection.send_bytes(self._number.to_bytes(NUMBER, "little") + message)
 
-    def answer(self, seconds: float) -> Any:
+    def reply(self, seconds: float) -> Any:
         """Return the result of the last call. Late answers to earlier calls are dropped.
 
         Raises:
@@ -361,13 +361,13 @@ class LineListener:
     """The actor's end: a thread that answers one caller until it disconnects.
 
     Args:
-        answer: computes the result of a call.
+        reply: computes the result of a call.
     """
 
-    def __init__(self, answer: Callable[[bytes], Any]) -> None:
+    def __init__(self, reply: Callable[[bytes], Any]) -> None:
         key = secrets.token_bytes(KEY)
         self.memory: SharedMemory | None = None
-        self._answer = answer
+        self._handle_call = reply
         try:
             self._listener = Listener(family="AF_UNIX", authkey=key)
         except OSError:  # TMPDIR is too long for the path of a socket; Linux also has sockets without a file
@@ -401,7 +401,7 @@ class LineListener:
 
     def _reply(self, call: bytes) -> bytes:
         try:
-            return pickle_value((self._answer(call), None))
+            return pickle_value((self._handle_call(call), None))
         except Exception as error:  # sent to the caller
             try:
                 return ray.cloudpickle.dumps((None, error))

@@ -1,6 +1,6 @@
-"""Trains blocks of clients as rows of one matrix, with the same bits however clients are spread over hosts.
+"""Trains blocks of clients as rows of one matrix, with the same bits however clients are spread over workers.
 
-Rounds and hosts:
+Rounds and workers:
     round_plan.py             a round's cohort, its order and its blocks
     worker.py                 the clients of one process, with their data, network and buffers
     cohort.py                 a block of clients, as a rule's client functions see it; client_state.py has its kept rows
@@ -12,7 +12,7 @@ Rounds and hosts:
     work_counts.py            counts computation, for simulated time
 
 Local training:
-    execution.py              chooses the form and the block size
+    execution.py              chooses the backend and the block size
     batches.py                the batches of each local step; public_examples.py has the examples that everyone knows
     optimizer_formulas.py     formulas of optimisers' steps
     learning_rates.py         the size of each local step under a schedule

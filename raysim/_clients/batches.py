@@ -150,7 +150,7 @@ class Batches:
         self.trials = 1
         """Trials of a sweep that train on these batches one after the other."""
         self.postponed: list[Callable[[], None]] | None = None
-        """If set, a form may return unfilled results, and leave here the job that fills them."""
+        """If set, a backend may return unfilled results, and leave here the job that fills them."""
         self.next: Callable[[], Batches | None] = lambda: None  # the next block's batches
 
     def _has_padding(self) -> bool:

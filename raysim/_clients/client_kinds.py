@@ -23,14 +23,14 @@ class CheckedNetwork:
 
     Args:
         facts: how to call it.
-        form: its execution form.
+        backend: its backend.
         shapes: of the tensors in its row.
         statistics: number of running statistics at the end of its row.
         names: of the tensors in its row.
     """
 
     facts: NetworkFacts
-    form: str
+    backend: str
     shapes: tuple[torch.Size, ...]
     statistics: int
     names: tuple[str, ...] = ()

@@ -21,7 +21,7 @@ from torch.nn import functional as F
 from raysim import old_names
 from raysim._clients.backends import gradient_accumulation
 from raysim._clients.backends.local_step import step_gradient
-from raysim._clients.backends.stacked_loss import form_for_loss
+from raysim._clients.backends.stacked_loss import backend_for_loss
 from raysim._clients.batch_norm_statistics import BlockStatistics
 from raysim._clients.batches import Batches, own_positions, whole
 from raysim._clients.broadcast_table import Table
@@ -58,7 +58,7 @@ from raysim._clients.training.per_row_hyperparameters import cut
 from raysim._clients.training.phases import Given, Phase, frozen_columns, given_inputs, require_waiting
 from raysim._clients.user_client_function import OwnFunction, train_some, undo_gradient
 from raysim._clients.work_counts import FORWARD, Extra, Work
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._core import streams
 from raysim._core.local_training import Local
 from raysim._core.machine import large_vectors
@@ -89,7 +89,7 @@ class Cohort:
     """One block of this round's clients, as a client function receives it. ``Clients`` stands for all of them.
 
     Args:
-        host: their data, network and memory.
+        worker: their data, network and memory.
         plan: the worker's part of the round.
         begin: first of the block's clients in the plan.
         end: one past the last.
@@ -107,11 +107,12 @@ class Cohort:
         measure: True in an exchange that only measures.
     """
 
-    workspace = old_names.Attribute("host")
+    host = old_names.Attribute("worker")
+    workspace = old_names.Attribute("worker")
 
     def __init__(
         self,
-        host: Host,
+        worker: ClientWorker,
         plan: RoundPlan,
         begin: int,
         end: int,
@@ -121,18 +122,18 @@ class Cohort:
         exchange: int = 0,
         latest_S: Tensor | None = None,
     ) -> None:
-        self.host = host
-        self.layout = host.layout
+        self.worker = worker
+        self.layout = worker.layout
         self.plan = plan
         self.begin = begin
         self.measure = measure
         self.round = plan.round
         self.ids_C = plan.ids_C[begin:end]
         self.weight_C = plan.weight_C[begin:end]
-        self.state = ClientState(host.rows, self.ids_C, measure) if state is None else state
+        self.state = ClientState(worker.rows, self.ids_C, measure) if state is None else state
         self.tasks = plan.tasks.of(slice(begin, end))
         self.work = Work()
-        self._by_layer = by_layer_in(host.local.optimizer) if host.local.layers else None
+        self._by_layer = by_layer_in(worker.local.optimizer) if worker.local.layers else None
         self.step = self._local_step()
         self._begun_S = begun_S
         self._latest_S = latest_S
@@ -168,12 +169,12 @@ class Cohort:
     @property
     def kinds(self) -> Kinds | None:
         """The kinds of client; None if all have the same network."""
-        return self.host.kinds
+        return self.worker.kinds
 
     @property
     def kind(self) -> int:
         """The kind of all clients in this block, from 0. Rows, names and shapes are those of its network."""
-        return self.host.kind
+        return self.worker.kind
 
     @property
     def layers(self) -> Layout | None:
@@ -203,22 +204,22 @@ class Cohort:
     @property
     def head_names(self) -> list[str]:
         """Names of the parameters of the head, which is the last ``nn.Linear`` that the network calls."""
-        return head_names(self.host.network)
+        return head_names(self.worker.network)
 
     @property
     def scores(self) -> Scores:
         """What the network's outputs are, as for ``Net.scores``."""
-        return find_head(self.host.network).scores
+        return find_head(self.worker.network).scores
 
     @property
     def kept_names(self) -> list[str]:
         """Names of the parameters that stay with each client (``Simulation.keep``)."""
-        return [name for name in self.host.network.names if name not in self.names]
+        return [name for name in self.worker.network.names if name not in self.names]
 
     @property
     def classes(self) -> int:
         """Number of classes, tokens or target columns of the data."""
-        return self.host.classes
+        return self.worker.classes
 
     def split(self, rows: Tensor) -> dict[str, Tensor]:
         """Views [..., *shape] of each parameter in a row [P] or in rows [C, P], by name. They may be written."""
@@ -232,9 +233,9 @@ class Cohort:
             client: position in the block of the client whose own layers it has, with ``Simulation.keep``.
         """
         self._by_hand()
-        module = move(copy_network(self.host.module, share_frozen=True), self.device)
+        module = move(copy_network(self.worker.module, share_frozen=True), self.device)
         whole_P = self.layout.whole(x_P, self.state).expand(len(self), -1)[client]
-        buffers_and_frozen_weights.load(module, self.host.network.split_row(whole_P))
+        buffers_and_frozen_weights.load(module, self.worker.network.split_row(whole_P))
         return module.eval()
 
     def trained(self, rows: Tensor) -> Tensor:
@@ -244,22 +245,22 @@ class Cohort:
     @property
     def total(self) -> int:
         """Number of clients in the experiment."""
-        return self.host.examples.shards.number
+        return self.worker.examples.shards.number
 
     @property
     def seed(self) -> int:
         """Seed of the experiment."""
-        return self.host.seed
+        return self.worker.seed
 
     @property
     def device(self) -> torch.device:
         """The device that holds the rows."""
-        return self.host.device
+        return self.worker.device
 
     @property
     def local(self) -> Local:
         """The settings of local training."""
-        return self.host.local
+        return self.worker.local
 
     @property
     def lr(self) -> Any:
@@ -275,7 +276,7 @@ class Cohort:
 
     def require_one_step_size(self) -> None:
         """Raise ConfigError if layers have learning rates of their own, or only the user's code knows them."""
-        local = self.host.local
+        local = self.worker.local
         if local.is_own and (local.train or local.scheduler or math.isnan(self.plan.lr)):
             raise ConfigError(UNKNOWN_STEP_SIZE)
         if self._by_layer and not self._by_layer.one_step_size:
@@ -283,7 +284,7 @@ class Cohort:
 
     def _local_step(self, phase: Phase | None = None) -> LocalStep:
         """The step of ``Local``, with the learning rates of these clients."""
-        local = self.host.local
+        local = self.worker.local
         plan = self.plan
         version_C = self.tasks.version_C
         rate = local.optimizer.lr
@@ -293,8 +294,8 @@ class Cohort:
         by_version = version_C is not None and isinstance(rate, Schedule)
         if not len(self) or not (several or by_version or counts_steps(rate)):
             return step
-        steps_C = self.steps_C if phase is None else phase.steps_of(self.host, self.ids_C)
-        stretch = self.host.examples.shards.stretch(local, plan.pace)
+        steps_C = self.steps_C if phase is None else phase.steps_of(self.worker, self.ids_C)
+        stretch = self.worker.examples.shards.stretch(local, plan.pace)
         round_C = np.full(len(self), self.round) if version_C is None else version_C
         if layers and several:  # the factors are the learning rates themselves, since any of these may be 0
             sizes_CKG = stretch.of_clients([g.optimizer.lr for g in layers.groups], round_C, steps_C)
@@ -309,7 +310,7 @@ class Cohort:
     @property
     def _objective_gradients(self) -> int:
         """Gradients that the objective computes for a batch, in addition to that of its loss."""
-        objective = self.host.local.objective
+        objective = self.worker.local.objective
         return objective.gradients if objective else 0
 
     @property
@@ -317,12 +318,12 @@ class Cohort:
         """Number of local steps of each client in this round."""
         if self.tasks.steps_C is not None:
             return self.tasks.steps_C
-        return self.host.local.steps_of(self.host.examples.shards.sizes_N[self.ids_C])
+        return self.worker.local.steps_of(self.worker.examples.shards.sizes_N[self.ids_C])
 
     @property
     def relative_size_C(self) -> np.ndarray:
         """Each client's number of examples, relative to the mean over all clients of the experiment."""
-        sizes_N = self.host.examples.shards.sizes_N
+        sizes_N = self.worker.examples.shards.sizes_N
         return sizes_N[self.ids_C] / sizes_N.mean()
 
     def key(self, purpose: str) -> Tensor:
@@ -331,7 +332,7 @@ class Cohort:
 
     def _key_on_cpu(self, purpose: str) -> Tensor:
         purpose = f"{purpose}{self._part}" if self._part else purpose
-        return self.host.keys_on_cpu(self.round, self.ids_C, self.tasks, purpose)
+        return self.worker.keys_on_cpu(self.round, self.ids_C, self.tasks, purpose)
 
     # ---- what clients compute --------------------------------------------------------------------------------
 
@@ -368,7 +369,7 @@ class Cohort:
             loss: a ``parts.loss`` in place of the experiment's. Its passes through networks take simulated time.
             where: the clients that train, bool [C]. The others stay as they are, and their work is not counted.
         """
-        part = Phase.of(self.host, self.tasks, epochs, steps, on)
+        part = Phase.of(self.worker, self.tasks, epochs, steps, on)
         step = self._in_phase(self._step(optimizer, lr, term, pull), part, only)
         step = self._with_loss(step, loss)
         before_CS = self.running.before(start)
@@ -413,10 +414,14 @@ class Cohort:
             loss: as for ``train``.
             where: as for ``train``.
         """
-        part = Phase.of(self.host, self.tasks, epochs, steps, on)
+        part = Phase.of(self.worker, self.tasks, epochs, steps, on)
         step = self._in_phase(self._step(optimizer, lr, term), part, only)
         step = self._with_loss(step, loss)
-        if self._trains and isinstance(start, Tensor) and start.data_ptr() == self.host.buffer(1).data_ptr():
+        if (
+            self._trains
+            and isinstance(start, Tensor)
+            and start.data_ptr() == self.worker.buffer(1).data_ptr()
+        ):
             start = start.clone()  # the result of the last training, which this one overwrites
         if weight_C is not None and self.layout.plain and where is None:
             if part is None and not self.steps_C[0]:  # the first takes the most
@@ -439,9 +444,9 @@ class Cohort:
         part: Phase | range | None = None,
         where: Tensor | np.ndarray | None = None,
     ) -> Tensor:
-        """Train whole models, in the host's buffer or in ``into``, and report; see ``LocalTraining``."""
-        host = self.host
-        local = self.host.local
+        """Train whole models, in the worker's buffer or in ``into``, and report; see ``LocalTraining``."""
+        worker = self.worker
+        local = self.worker.local
         optimizer = step.optimizer
         skips_C = self._find_skipping_clients(where)
         kept = self._optimizer_state(step, start) if local.keep_state else None
@@ -449,11 +454,11 @@ class Cohort:
         phase = part if isinstance(part, Phase) else None
         steps = part if isinstance(part, range) else None
         if phase:
-            phase.require_targets(host, has_loss=step.loss is not None)
+            phase.require_targets(worker, has_loss=step.loss is not None)
             self._part = f" in phase {len(self.work.extra)} of exchange {self.exchange}"
         batches = self._batches_of(phase) if phase else self.batches(0, len(self))
         if step.loss or (needs_loss(optimizer) and has_own_code(optimizer)):  # they may draw from keys
-            batches.key_C = batches.key_C if phase else host.keys_on_cpu(self.round, self.ids_C, self.tasks)
+            batches.key_C = batches.key_C if phase else worker.keys_on_cpu(self.round, self.ids_C, self.tasks)
             batches.keys = batches.draws = True
         if steps is not None:
             self._require_steps(steps)
@@ -470,11 +475,17 @@ class Cohort:
             weight_C=weight_C,
             clients=self,
         )
-        form = host.form if optimizer is self.step.optimizer and not phase else host.form.eager_form()
+        backend = (
+            worker.backend
+            if optimizer is self.step.optimizer and not phase
+            else worker.backend.eager_backend()
+        )
         if step.loss:
             step.loss.values.keep_apart_from(x_CP)
-            form = form_for_loss(form, len(self))
-        reports, total_P = form.train(training) if skips_C is None else train_some(form, training, skips_C)
+            backend = backend_for_loss(backend, len(self))
+        reports, total_P = (
+            backend.train(training) if skips_C is None else train_some(backend, training, skips_C)
+        )
         idle_CK = reports.pop(IDLE, None)
         self._trains = True
         self._part = ""
@@ -496,10 +507,10 @@ class Cohort:
         return x_CP if total_P is None else total_P
 
     def _memory_to_train_in(self, is_summed: bool) -> Tensor:
-        """Return the host's buffer, unless the user's function may keep the result, or its one row becomes a sum."""
+        """Return the worker's buffer, unless the user's function may keep the result, or its one row becomes a sum."""
         if self.own or (is_summed and len(self) == 1):
-            return large_vectors.empty(torch.empty(0, device=self.device), (len(self), self.host.network.P))
-        return self.host.buffer(len(self))
+            return large_vectors.empty(torch.empty(0, device=self.device), (len(self), self.worker.network.P))
+        return self.worker.buffer(len(self))
 
     def _find_skipping_clients(self, where: Tensor | np.ndarray | None) -> np.ndarray | None:
         if where is not None:
@@ -512,7 +523,7 @@ class Cohort:
         self.work.evaluates = True
         whole = functools.partial(self.layout.whole, state=self.state)
         return replace(
-            step, loss=for_block(loss, self.host.network, self.host.module, (len(self), self.P), whole)
+            step, loss=for_block(loss, self.worker.network, self.worker.module, (len(self), self.P), whole)
         )
 
     def _in_phase(
@@ -524,17 +535,17 @@ class Cohort:
         elif only is None:
             return step
         self.running.in_phases = True
-        return replace(step, frozen=frozen_columns(self.host.network, self.host.local, only))
+        return replace(step, frozen=frozen_columns(self.worker.network, self.worker.local, only))
 
     def _batches_of(self, phase: Phase) -> Batches:
-        steps_C = phase.steps_of(self.host, self.ids_C)
+        steps_C = phase.steps_of(self.worker, self.ids_C)
         key_C = self._key_on_cpu("batches")
         if phase.given is None and (sequences := self.sequences(self._part, phase.local, steps_C)):
-            return phase.batches(self.host, self.ids_C, key_C, sequences=sequences)
+            return phase.batches(self.worker, self.ids_C, key_C, sequences=sequences)
         if (
-            self.host.local.privacy is None or phase.given is not None
+            self.worker.local.privacy is None or phase.given is not None
         ):  # given examples are no client's secret
-            return phase.batches(self.host, self.ids_C, key_C, self._place_in(phase, steps_C))
+            return phase.batches(self.worker, self.ids_C, key_C, self._place_in(phase, steps_C))
         lots = self.batches(0, len(self))
         assert isinstance(lots, Lots)
         return Lots(lots.sampler, lots.place_C, steps_C, key_C)
@@ -563,8 +574,8 @@ class Cohort:
         """Return the reason why the optimiser moved no client, for a warning; "" if all gradients are zero."""
         batch = training.batches.at(0)
         start_CP = training.begin.expand(len(self), -1)[: len(batch.y_CB)].contiguous()
-        _, grad_CP = gradient_accumulation.gradient(self.host.form, start_CP, batch)
-        self.host.network.without_statistics(grad_CP)
+        _, grad_CP = gradient_accumulation.gradient(self.worker.backend, start_CP, batch)
+        self.worker.network.without_statistics(grad_CP)
         return training.step.optimizer.still(grad_CP)
 
     def _step(
@@ -590,31 +601,31 @@ class Cohort:
 
     def batches(self, a: int, b: int) -> Batches:
         """This round's batches of the block's clients a..b-1."""
-        host = self.host
-        if host.local.privacy is None:
-            return self._resume_batches(host.batches(self.plan, self.begin + a, self.begin + b), a, b)
-        key_C = host.keys_on_cpu(self.round, self.ids_C, self.tasks)
+        worker = self.worker
+        if worker.local.privacy is None:
+            return self._resume_batches(worker.batches(self.plan, self.begin + a, self.begin + b), a, b)
+        key_C = worker.keys_on_cpu(self.round, self.ids_C, self.tasks)
         if self._sampler is None:
             noise_key_C = streams.key(key_C, "private", self.exchange)
-            self._sampler = Sampler(host.local, host.examples, self.ids_C, noise_key_C)
+            self._sampler = Sampler(worker.local, worker.examples, self.ids_C, noise_key_C)
             # The report shares its memory with the count.
             self.report(f"{GRADIENTS} {self.exchange}", torch.from_numpy(self._sampler.drawn_C))
         return Lots(self._sampler, np.arange(a, b), self.steps_C[a:b], key_C[a:b])
 
     def _resume_batches(self, batches: Batches, a: int, b: int) -> Batches:
         """Return the batches of clients a..b-1, resumed where each one stopped if ``Local.keeps_place`` holds."""
-        host = self.host
+        worker = self.worker
         if batches.sequences is not None:
             if self._has_regular_rounds:
                 return batches
             return batches.reading(cast("ExampleSequences", self.sequences()).of(slice(a, b)))
-        if not host.local.keeps_place:
+        if not worker.local.keeps_place:
             return batches
         round_C = self.tasks.rounds(self.round, len(self))
         first_C = steps_before(self.state, round_C, self.steps_C, self.device)
         ids_C = self.ids_C[a:b]
         order_C = order_keys(self.seed, ids_C) if batches.filled else None
-        return batches.from_batch(host.local, host.examples.shards.start_N[ids_C], first_C[a:b], order_C)
+        return batches.from_batch(worker.local, worker.examples.shards.start_N[ids_C], first_C[a:b], order_C)
 
     @property
     def _has_regular_rounds(self) -> bool:
@@ -631,11 +642,11 @@ class Cohort:
             local: its settings, if not those of the experiment.
             steps_C: its steps, if not those of the round.
         """
-        if self.host.examples.shards.sharing is None:
+        if self.worker.examples.shards.sharing is None:
             return None
         local = local or self.local
         steps_C = self.steps_C if steps_C is None else steps_C
-        sequences = self.host.sequences(local, self.round, self.ids_C, steps_C, purpose)
+        sequences = self.worker.sequences(local, self.round, self.ids_C, steps_C, purpose)
         if sequences is None or self._has_regular_rounds:
             return sequences
         read_C = sequences.sharing.examples_per_round(local, steps_C)
@@ -651,13 +662,13 @@ class Cohort:
 
     def _optimizer_state(self, step: LocalStep, start: Tensor | Models | None) -> dict[str, Tensor]:
         """Return the kept state. That of a new client begins at ``start``, or else at the initial model."""
-        network = self.host.network
+        network = self.worker.network
         optimizers = (
             [self.step.optimizer]
             if step.optimizer is self.step.optimizer
             else [self.step.optimizer, step.optimizer]
         )
-        if self.host.own_code or is_users(step.optimizer):
+        if self.worker.own_code or is_users(step.optimizer):
             start = start.of_clients() if isinstance(start, Models) else start
             start = network.initial().to(self.device) if start is None else start
             states = [state_to_keep(each, start.expand(len(self), -1)) for each in optimizers]
@@ -704,7 +715,7 @@ class Cohort:
             where: the clients that compute it, bool [C]. The others get zeros, and their work is not counted.
         """
         skips_C = self._find_skipping_clients(where)
-        form = self.host.form if loss is None else form_for_loss(self.host.form, len(self))
+        backend = self.worker.backend if loss is None else backend_for_loss(self.worker.backend, len(self))
         if step is None:
             self._require_unprotected("the gradient on all of a client's examples")
             if (
@@ -717,7 +728,7 @@ class Cohort:
             batch = replace(self._all_examples(augment), normalises=True)
         elif (batches := self.batches(0, len(self))).active(step):
             if loss is not None:
-                batches.key_C = self.host.keys_on_cpu(self.round, self.ids_C, self.tasks)
+                batches.key_C = self.worker.keys_on_cpu(self.round, self.ids_C, self.tasks)
                 batches.keys = batches.draws = True
             batch = replace(batches.at(step), normalises=True)
         else:
@@ -729,7 +740,7 @@ class Cohort:
         if step is None:  # the gradient of the loss itself
             local_step = LocalStep(self.step.optimizer, self.step.lr)
         local_step = self._with_loss(local_step, loss)
-        loss_C, grad_CP, after_CS = step_gradient(form, at_CP, form.perturbed(at_CP, batch), local_step)
+        loss_C, grad_CP, after_CS = step_gradient(backend, at_CP, backend.perturbed(at_CP, batch), local_step)
         if skips_C is not None:
             undo_gradient(skips_C[:active], at_CP, grad_CP, after_CS)
         if take_statistics and after_CS is not None:
@@ -739,28 +750,28 @@ class Cohort:
             self._count_step(step, loss_C, again, passes, skips_C)
         elif not again:
             self._count_pass(passes, skips_C)
-        # Padding copies, as it must: the form overwrites its gradient in the next call.
+        # Padding copies, as it must: the backend overwrites its gradient in the next call.
         shared_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
         return shared_CP if weight_C is None else weighted_sum(shared_CP, weight_C)
 
     def _direct_gradient(self, at: Tensor, weight_C: Tensor | None, augment: bool) -> Tensor | None:
-        """Return the gradients on all examples if the form needs no padding or no rows for them; else None."""
+        """Return the gradients on all examples if the backend needs no padding or no rows for them; else None."""
         if not self.layout.plain:
             return None
-        form = self.host.form
-        examples = self.host.examples
+        backend = self.worker.backend
+        examples = self.worker.examples
         found = (
             None
             if augment and examples.augment
-            else form.unpadded_gradient(at, examples, self.ids_C, weight_C)
+            else backend.unpadded_gradient(at, examples, self.ids_C, weight_C)
         )
         if found is not None or weight_C is None:
             return found
-        return form.total_gradient(at, replace(self._all_examples(augment), normalises=True), weight_C)
+        return backend.total_gradient(at, replace(self._all_examples(augment), normalises=True), weight_C)
 
     def _all_examples(self, augment: bool = False) -> Batch:
-        batch = whole(self.host.examples, self.ids_C, sequences=self.sequences())
-        change = self.host.examples.augment
+        batch = whole(self.worker.examples, self.ids_C, sequences=self.sequences())
+        change = self.worker.examples.augment
         if change is None or not augment:
             return batch
         return replace(batch, x_CB=change(batch.x_CB, self.key("augment")))
@@ -798,16 +809,16 @@ class Cohort:
         self._require_unprotected("a client's loss")
         self._count_pass(FORWARD, None)
         self.work.evaluates = True
-        return self.host.form.value(self._whole(at), self._all_examples())
+        return self.worker.backend.value(self._whole(at), self._all_examples())
 
     @torch.no_grad()
     def outputs(self, at: Tensor, x_N: Tensor) -> Tensor:
         """Each client's outputs on given inputs, [C, N, K], in evaluation mode, at one row [P] or rows [C, P]."""
         require_waiting(self.tasks)
-        x_N = given_inputs(self.host, x_N, "Cohort.outputs")
+        x_N = given_inputs(self.worker, x_N, "Cohort.outputs")
         self.work.evaluates = True
         self.work.extra += (Extra(FORWARD, epochs=1, steps=0, size=len(x_N)),)
-        return outputs_on(self.host, self._whole(at), x_N)
+        return outputs_on(self.worker, self._whole(at), x_N)
 
     @torch.no_grad()
     def sum(self, function: Callable[..., Any], at: Tensor, *values: Any) -> Any:
@@ -821,12 +832,12 @@ class Cohort:
             values: as for ``parts.loss``.
         """
         self._require_unprotected("a sum over a client's examples")
-        host = self.host
-        host.network.require_calls("Cohort.sum")
-        given = RuleValues(values, host.network, host.module, (len(self), self.P), self._whole)
+        worker = self.worker
+        worker.network.require_calls("Cohort.sum")
+        given = RuleValues(values, worker.network, worker.module, (len(self), self.P), self._whole)
         key_C = self._key_on_cpu("sum")
-        positions = own_positions(host.examples.shards, self.ids_C, self.sequences())
-        sums, passes = sums_over_examples(host, positions, key_C, self._whole(at), function, given)
+        positions = own_positions(worker.examples.shards, self.ids_C, self.sequences())
+        sums, passes = sums_over_examples(worker, positions, key_C, self._whole(at), function, given)
         self._count_pass(FORWARD * passes, None)
         self.work.evaluates = True
         return sums
@@ -837,20 +848,20 @@ class Cohort:
         This takes no time.
         """
         self._require_unprotected("a client's labels")
-        positions = own_positions(self.host.examples.shards, self.ids_C, self.sequences())
-        return label_counts(self.host, positions, self.classes)
+        positions = own_positions(self.worker.examples.shards, self.ids_C, self.sequences())
+        return label_counts(self.worker, positions, self.classes)
 
     # ---- their data and messages -----------------------------------------------------------------------------
 
     @property
     def public(self) -> PublicExamples:
         """The examples of ``Simulation.public``, on the clients' device: inputs ``x``, and labels ``y`` or None."""
-        return self.host.public
+        return self.worker.public
 
     def held_out(self, part: str) -> Shards:
         """The examples that clients hold out for a purpose (see ``datasets/evaluation_sets.py``)."""
         self._require_unprotected("a client's held-out examples")
-        return self.host.examples.shards.held[part]
+        return self.worker.examples.shards.held[part]
 
     def data(self) -> Batch:
         """All training examples of each client: inputs ``x_CB`` [C, B, ...] and targets ``y_CB`` [C, B, ...].
@@ -887,7 +898,7 @@ class Cohort:
 
     def _require_unprotected(self, what: str) -> None:
         """Refuse to use examples outside private gradients, unless the simulator only measures."""
-        if self.host.local.privacy is not None and not self.measure:
+        if self.worker.local.privacy is not None and not self.measure:
             raise ConfigError(UNPROTECTED.format(what))
 
     def of(self, table: Table) -> Tensor:

@@ -1,4 +1,4 @@
-"""Choose how local training is computed: the form and the number of clients in a block.
+"""Choose how local training is computed: the backend and the number of clients in a block.
 
 ``choose_execution`` is the only place where a run decides both.
 """
@@ -14,7 +14,7 @@ import numpy as np
 from torch import nn
 
 from raysim import old_names
-from raysim._clients.backends import FORMS
+from raysim._clients.backends import BACKENDS
 from raysim._clients.backends.block_size import choose_block, shares_of
 from raysim._clients.backends.dpsgd import require_separate_examples
 from raysim._clients.backends.fused_choice import suits_fused
@@ -79,7 +79,7 @@ class Execution(Plugin):
 
     def check(self) -> None:
         """Refuse autocast for backends that do not use torch's layers."""
-        if self.precision == "bfloat16" and self.form in FORMS and not FORMS[self.form].autocasts:
+        if self.precision == "bfloat16" and self.form in BACKENDS and not BACKENDS[self.form].autocasts:
             raise ConfigError(
                 f"Execution.precision {self.precision!r} is torch's autocast, but the backend {self.form!r} computes "
                 "without torch's layers, in float32. Use 'auto', 'stacked', 'loop' or 'compiled' with it."
@@ -99,11 +99,11 @@ def choose_execution(
     local: Local,
     cohort: int,
     device: str,
-    form: str | None = None,
+    backend: str | None = None,
     waits: bool = True,
     actors: int = 0,
 ) -> tuple[str, int]:
-    """The form and the clients per block that an experiment runs with.
+    """The backend and the clients per block that an experiment runs with.
 
     Args:
         execution: the user's choice.
@@ -113,12 +113,12 @@ def choose_execution(
         local: local training.
         cohort: clients in a round.
         device: "cpu" or "cuda".
-        form: the form that a resumed run began with; None for a new run.
+        backend: the backend that a resumed run began with; None for a new run.
         waits: False if clients begin from different models, for which torch takes about twice as long.
         actors: client actors, among whose GPUs a round is divided.
 
     Returns:
-        The form, "fastest" if the forms are still to be timed, and the clients per block.
+        The backend, "fastest" if the backends are still to be timed, and the clients per block.
     """
     steps_N = local.steps_of(shards.sizes_N)
     batch_N = np.minimum(shards.sizes_N, local.examples_per_step or shards.sizes_N)
@@ -126,24 +126,26 @@ def choose_execution(
     if local.is_own:
         _fit_own(execution, local)
     if local.is_own or network.facts.plain:
-        return "own", execution.block or choose_block(cohort, network.P, device, form="own")
+        return "own", execution.block or choose_block(cohort, network.P, device, backend="own")
 
-    def block_of(form: str) -> int:
+    def block_of(backend: str) -> int:
         if execution.block:
             return execution.block
         row = network.P + state_width(local.optimizer, network.initial())
         most = clients_at_once(dataset, local, shards.sizes_N, device)
         steps = int(steps_N.max(initial=0))
-        return choose_block(cohort, row, device, steps, first_form(form), most)
+        return choose_block(cohort, row, device, steps, first_backend(backend), most)
 
     if local.privacy is not None:
         _fit_private(execution, network)
-        form = "private"
-    if form is None:
+        backend = "private"
+    if backend is None:
         passes = (1 if waits else 2) * cohort * float((steps_N * batch_N).mean())
         stack = min(math.ceil(cohort / shares_of(device, actors, execution.block)), block_of("stacked"))
-        form = choose_form(execution, network, examples_of(dataset, shards), device, local, passes, stack)
-    return form, block_of(form)
+        backend = choose_backend(
+            execution, network, examples_of(dataset, shards), device, local, passes, stack
+        )
+    return backend, block_of(backend)
 
 
 def _fit_own(execution: Execution, local: Local) -> None:
@@ -161,7 +163,7 @@ def _fit_own(execution: Execution, local: Local) -> None:
 
 
 def _fit_private(execution: Execution, network: NetworkFunction) -> None:
-    """Refuse forms and networks that have no gradients of single examples."""
+    """Refuse backends and networks that have no gradients of single examples."""
     if execution.form not in ("auto", "fastest", "loop"):
         raise ConfigError(
             f"Execution.backend is {execution.form!r}, which cannot clip the gradients of single examples as "
@@ -170,12 +172,12 @@ def _fit_private(execution: Execution, network: NetworkFunction) -> None:
     require_separate_examples(network)
 
 
-def first_form(form: str) -> str:
-    """Return the form that hosts start in; "fastest" is timed once they are running."""
-    return "stacked" if form == "fastest" else form
+def first_backend(backend: str) -> str:
+    """Return the backend that workers start in; "fastest" is timed once they are running."""
+    return "stacked" if backend == "fastest" else backend
 
 
-# ---- forms ---------------------------------------------------------------------------------------------------
+# ---- backends ---------------------------------------------------------------------------------------------------
 
 TIMED = ("loop", "stacked", "compiled", "inplace", "fused")
 
@@ -199,26 +201,26 @@ the time that its slower arithmetic loses on ``SAVED`` parameters and activation
 """
 
 
-def forms_to_time(network: NetworkFunction, device: str, precision: str) -> list[str]:
-    """The forms that "fastest" chooses from."""
+def backends_to_time(network: NetworkFunction, device: str, precision: str) -> list[str]:
+    """The backends that "fastest" chooses from."""
     if network.loss.of_batch:
         return ["loop"]
-    forms = [name for name in TIMED if precision != "bfloat16" or FORMS[name].autocasts]
-    return [name for name in forms if not FORMS[name].refusal(network, device)]
+    backends = [name for name in TIMED if precision != "bfloat16" or BACKENDS[name].autocasts]
+    return [name for name in backends if not BACKENDS[name].refusal(network, device)]
 
 
-def feasible_forms(
-    forms: list[str], network: NetworkFunction, dataset: Dataset, shards: Shards, device: str
+def feasible_backends(
+    backends: list[str], network: NetworkFunction, dataset: Dataset, shards: Shards, device: str
 ) -> list[str]:
-    """Return forms to time; only "loop", with a warning, if the network cannot train as a stack."""
-    if forms == ["loop"] or can_stack(
-        network, examples_of(dataset, shards), FORMS["stacked"](network), device
+    """Return backends to time; only "loop", with a warning, if the network cannot train as a stack."""
+    if backends == ["loop"] or can_stack(
+        network, examples_of(dataset, shards), BACKENDS["stacked"](network), device
     ):
-        return forms
+        return backends
     return ["loop"]
 
 
-def choose_form(
+def choose_backend(
     execution: Execution,
     network: NetworkFunction,
     examples: ShardedSet,
@@ -227,7 +229,7 @@ def choose_form(
     passes: float,
     stack: int = FULL_STACK,
 ) -> str:
-    """The form to run in. Falls back to "loop" with a warning if the network cannot train as a stack.
+    """The backend to run in. Falls back to "loop" with a warning if the network cannot train as a stack.
 
     Args:
         execution: the user's choice.
@@ -236,30 +238,30 @@ def choose_form(
         device: "cpu" or "cuda".
         local: local training.
         passes: examples that pass through the network in a round.
-        stack: clients in a block of the form "stacked".
+        stack: clients in a block of the backend "stacked".
 
     Raises:
-        ConfigError: the chosen form does not support this network or device.
+        ConfigError: the chosen backend does not support this network or device.
     """
-    form = execution.form
-    if form == "fastest":
-        return form
-    refusal = "" if form == "auto" else FORMS[form].refusal(network, device)
-    if refusal and not FORMS[form].fallback:
+    backend = execution.form
+    if backend == "fastest":
+        return backend
+    refusal = "" if backend == "auto" else BACKENDS[backend].refusal(network, device)
+    if refusal and not BACKENDS[backend].fallback:
         raise ConfigError(refusal)
-    if form == "auto":
+    if backend == "auto":
         float32 = execution.precision != "bfloat16"
         batch = usual_batch(examples.shards, local)
-        form = "inplace" if float32 and network.chain else _by_torch(network, device, batch, stack)
-        if device == "cpu" and float32 and suits_fused(network, local, batch, passes, form):
-            form = "fused"
-    check = lambda: can_stack(network, examples, FORMS[form](network), device)
-    if FORMS[form].stacks and not network.checked_once(("stack", form, device), check):
+        backend = "inplace" if float32 and network.chain else _by_torch(network, device, batch, stack)
+        if device == "cpu" and float32 and suits_fused(network, local, batch, passes, backend):
+            backend = "fused"
+    check = lambda: can_stack(network, examples, BACKENDS[backend](network), device)
+    if BACKENDS[backend].stacks and not network.checked_once(("stack", backend, device), check):
         return "loop"
     if refusal:
-        form = FORMS[form].fallback
-        warnings.warn(f"{refusal}: using {form!r}.", PerformanceWarning, stacklevel=2)
-    return form
+        backend = BACKENDS[backend].fallback
+        warnings.warn(f"{refusal}: using {backend!r}.", PerformanceWarning, stacklevel=2)
+    return backend
 
 
 def usual_batch(shards: Shards, local: Local) -> float:
@@ -269,7 +271,7 @@ def usual_batch(shards: Shards, local: Local) -> float:
 
 
 def _by_torch(network: NetworkFunction, device: str, batch: float, stack: int) -> str:
-    """Return the faster of the forms that call torch's layers."""
+    """Return the faster of the backends that call torch's layers."""
     if network.loss.of_batch:  # stacks pad batches
         return "loop"
     if device != "cpu":

@@ -70,8 +70,8 @@ def as_sgd(optimizer: Optimizer) -> Velocity | None:
     if type(optimizer).formula is Optimizer.formula or not declares(optimizer, "formula"):
         return _infer_sgd(optimizer)
     formula = optimizer.formula(optimizer.init(torch.zeros(1, 1)), 1.0)
-    forms = ((0.0, 1.0), (1.0, getattr(formula, "momentum", None)))
-    return formula if isinstance(formula, Velocity) and formula[1:3] in forms else None
+    backends = ((0.0, 1.0), (1.0, getattr(formula, "momentum", None)))
+    return formula if isinstance(formula, Velocity) and formula[1:3] in backends else None
 
 
 def _infer_sgd(optimizer: Optimizer) -> Velocity | None:

@@ -1,7 +1,7 @@
 """Additions of rules to local training: a term in the clients' loss, or a pull after every step.
 
 FedProx, SCAFFOLD, FedDyn, EASGD and LSGD all add (s/2) ||y||² + <b, y> for some number s and row b. One type serves
-them all, and the in-place form can fold s into its factor of the parameters.
+them all, and the in-place backend can fold s into its factor of the parameters.
 """
 
 from __future__ import annotations

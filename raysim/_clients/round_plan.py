@@ -137,7 +137,7 @@ ALIKE = Tasks()
 
 @dataclass(frozen=True)
 class RoundPlan:
-    """A round's cohort, ordered and divided into blocks; or one host's part of it.
+    """A round's cohort, ordered and divided into blocks; or one worker's part of it.
 
     Blocks are the units of training, of the summation tree and of the assignment to actors.
 

@@ -58,7 +58,7 @@ class Layout:
 
     @property
     def plain(self) -> bool:
-        """True if a row has all parameters and nothing else, so that forms can sum rows as they compute them."""
+        """True if a row has all parameters and nothing else, so that backends can sum rows as they compute them."""
         return not self.personal and not self.statistics
 
     @property

@@ -13,7 +13,7 @@ from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError, shown
 
 IDLE = "steps without a pass"
-"""A form's report, bool [C, K]: the steps in which an optimiser has not asked for a client's loss."""
+"""A backend's report, bool [C, K]: the steps in which an optimiser has not asked for a client's loss."""
 LOSS_STEPS = "steps in train_loss"
 """A report: the steps that a client's ``train_loss`` covers, or ``WHOLE_TRAINING``."""
 WHOLE_TRAINING = -1

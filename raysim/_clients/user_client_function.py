@@ -9,7 +9,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.backend import Form
+from raysim._clients.backends.backend import Backend
 from raysim._clients.client_state import undo_changes
 from raysim._clients.skipped_work import LOSS_STEPS, WHOLE_TRAINING, SkippedWork
 from raysim._clients.training.local_training import LocalStep, LocalTraining, Trained
@@ -108,14 +108,14 @@ class OwnFunction:
         }
 
 
-def train_some(form: Form, training: LocalTraining, skips_C: np.ndarray) -> Trained:
+def train_some(backend: Backend, training: LocalTraining, skips_C: np.ndarray) -> Trained:
     """Train a block, and undo that for some clients. A stack with gaps would need other batches and other rounding."""
     assert training.clients is not None
     x_CP = training.x_CP
     skips = torch.from_numpy(skips_C).to(x_CP.device)
     begin_KP = training.begin.expand_as(x_CP)[skips]
     with undo_changes(training.clients.state, skips):
-        trained = form.train(training)
+        trained = backend.train(training)
     x_CP[skips] = 0 if training.change else begin_KP
     return trained
 

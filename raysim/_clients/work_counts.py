@@ -13,7 +13,7 @@ from raysim._core.local_training import Local
 FORWARD = 1 / 3
 
 STEPS, EXAMPLES = "local_steps", "local_examples"
-"""Reports of the form "own": each client's steps and their examples."""
+"""Reports of the backend "own": each client's steps and their examples."""
 PASSES = "passes in a step"
 """A report for the clock alone: the passes through the network that were counted, for each one in ``Work``."""
 

@@ -1,4 +1,4 @@
-"""A host: the clients of one process, on one device. Each Ray actor has one; without Ray there is a single host.
+"""A worker: the clients of one process, on one device. Each Ray actor has one; without Ray there is a single worker.
 
 It holds their data, network, kept rows and training memory. ``_exchange/channel/block_reply.py`` runs exchanges on it.
 """
@@ -19,7 +19,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim import old_names
-from raysim._clients.backends import FORMS, Form, Own, Plain
+from raysim._clients.backends import BACKENDS, Backend, Own, Plain
 from raysim._clients.backends.gradient_check import can_stack
 from raysim._clients.batches import Batches
 from raysim._clients.client_kinds import SERVER, Kinds
@@ -69,7 +69,7 @@ class ClientError(RuntimeError):
 
 @dataclass
 class Setup:
-    """An experiment ready to run on a host, with its data loaded and every choice made.
+    """An experiment ready to run on a worker, with its data loaded and every choice made.
 
     Args:
         dataset: arrays, the training ones stored client after client.
@@ -77,11 +77,11 @@ class Setup:
         module: the network, as initialised.
         local: local training.
         seed: the experiment's seed.
-        form: execution form (see ``backends``).
+        backend: backend (see ``backends``).
         facts: results of the checks of the network.
         precision: see ``Execution``.
         keep: see ``Simulation``.
-        visitors: number of clients that each host will have trained when the run ends; 0 if unknown.
+        visitors: number of clients that each worker will have trained when the run ends; 0 if unknown.
         arithmetic: how GPUs compute.
         kinds: the networks of the clients; None if all have ``module``.
     """
@@ -91,7 +91,7 @@ class Setup:
     module: nn.Module
     local: Local
     seed: int
-    form: str
+    backend: str
     facts: NetworkFacts = field(default_factory=NetworkFacts)
     precision: str = "float32"
     keep: tuple[str, ...] = ()
@@ -130,24 +130,28 @@ class DrawnBatches(NamedTuple):
     batches: Batches
 
 
-class Host:
+class ClientWorker:
     """Data, network and memory of the clients in one process, on one device.
 
     Args:
         setup: the experiment, ready to run.
         device: where to compute.
-        parent: if clients are of several kinds, each kind has a host. They share the data of this one, which has the
+        parent: if clients are of several kinds, each kind has a worker. They share the data of this one, which has the
             server's network.
         kind: the number of that kind.
     """
 
     def __init__(
-        self, setup: Setup, device: torch.device | str = "cpu", parent: Host | None = None, kind: int = 0
+        self,
+        setup: Setup,
+        device: torch.device | str = "cpu",
+        parent: ClientWorker | None = None,
+        kind: int = 0,
     ) -> None:
         self._parent = parent
         self.kind = kind
         self.kinds: Kinds | None = parent.kinds if parent else setup.kinds
-        self._of_kinds: list[Host] = []
+        self._of_kinds: list[ClientWorker] = []
         self.device, self._setup, data = torch.device(device), setup, setup.dataset
         self.arithmetic, self.seed, self.module = setup.arithmetic, setup.seed, setup.module
         few = as_tensor(data.x_train[:FEW])
@@ -155,7 +159,7 @@ class Host:
         share_initial(self.network, setup.module)
         self.network.autocast = setup.precision != "float32"
         self.streamed = not _fits(data, self.device)
-        """True if the data stay in the host's memory, and batches are sent to the GPU."""
+        """True if the data stay in the worker's memory, and batches are sent to the GPU."""
         self._load()
         self.rows, self.sent = RowStore(self.device, setup.visitors), SentUpdates()
         self.held: dict[int, Any] = {}
@@ -172,13 +176,13 @@ class Host:
         self.costs: dict[Hashable, Any] = {}
         """The memory that each kind of work takes on a GPU, as ``gpu_batch_size.py`` has measured it."""
         self._buffer = torch.empty(0)
-        self.set_form(setup.form)
+        self.set_backend(setup.backend)
         tested = self.device.type == "cpu" and not self.network.autocast  # before the run
-        if self.form.stacks and not (tested or can_stack(self.network, self.examples, self.form)):
-            self.set_form("loop")
+        if self.backend.stacks and not (tested or can_stack(self.network, self.examples, self.backend)):
+            self.set_backend("loop")
         if setup.kinds:
-            self._of_kinds = [self._host_for(setup.kinds, g) for g in range(len(setup.kinds))]
-            self.rows = KindRows([host.rows for host in self._of_kinds], setup.kinds.kind_N)
+            self._of_kinds = [self._worker_for(setup.kinds, g) for g in range(len(setup.kinds))]
+            self.rows = KindRows([worker.rows for worker in self._of_kinds], setup.kinds.kind_N)
         if self.device.type != "cpu":
             gc.collect()  # sizes of stacks must not depend on when garbage is collected
         self.on_device = gpu_memory.allocated_bytes(self.device)
@@ -188,14 +192,14 @@ class Host:
         # Data in a file are always streamed, so they need no warning.
         self._must_warn = self.streamed and not isinstance(data.x_train, FileArray)
 
-    def _host_for(self, kinds: Kinds, kind: int) -> Host:
+    def _worker_for(self, kinds: Kinds, kind: int) -> ClientWorker:
         checked = kinds.checked[kind]
         visitors = self._setup.visitors * int(kinds.clients_G[kind]) // len(kinds.kind_N)
-        setup = replace(self._setup, module=kinds[kind].module, form=checked.form, facts=checked.facts)
-        return Host(replace(setup, visitors=visitors, kinds=None), self.device, self, kind)
+        setup = replace(self._setup, module=kinds[kind].module, backend=checked.backend, facts=checked.facts)
+        return ClientWorker(replace(setup, visitors=visitors, kinds=None), self.device, self, kind)
 
-    def of_kind(self, kind: int | None) -> Host:
-        """Return the host with the network of a kind; this one for None or ``SERVER``."""
+    def of_kind(self, kind: int | None) -> ClientWorker:
+        """Return the worker with the network of a kind; this one for None or ``SERVER``."""
         return self if kind is None or kind == SERVER else self._of_kinds[kind]
 
     def _row_of(self, x: Tensor | np.ndarray, kind: int) -> Tensor:
@@ -203,9 +207,9 @@ class Host:
         return self.kinds.cut(x if isinstance(x, Tensor) else as_tensor(x), kind)
 
     @property
-    def workspace(self) -> Host:
-        """The host itself."""
-        old_names.warn("Host.workspace", "the host itself")
+    def workspace(self) -> ClientWorker:
+        """The worker itself."""
+        old_names.warn("Host.workspace", "the worker itself")
         return self
 
     @property
@@ -240,8 +244,8 @@ class Host:
 
         Args:
             name: name of the rows.
-            mixing: rows of the matrix for clients of this host.
-            halo_ids: neighbours on other hosts, by host.
+            mixing: rows of the matrix for clients of this worker.
+            halo_ids: neighbours on other workers, by worker.
             halo: their rows, as ``pick`` gives them for the mixing's turn.
         """
         # Safe to retry: mix replaces the rows only at its end.
@@ -305,30 +309,30 @@ class Host:
                 )
         return results
 
-    # ---- forms -----------------------------------------------------------------------------------------------
+    # ---- backends -----------------------------------------------------------------------------------------------
 
-    def set_form(self, form: str) -> None:
-        """Switch to another execution form, which may take more or less memory."""
+    def set_backend(self, backend: str) -> None:
+        """Switch to another backend, which may take more or less memory."""
         self.stacks.most.clear()
         self.costs.clear()
-        self.form_name = form
+        self.backend_name = backend
         if (
             self._setup.kinds
         ):  # nobody trains the server's network here, and it may not suit the clients' form
-            form = "loop"
-        if form == "own" and self.local.is_own:
-            self.form: Form = Own(self.network, self.module, self.local, self.loaders, self.arithmetic)
-        elif form == "own":
-            self.form = Plain(self.network, self.local.objective)
+            backend = "loop"
+        if backend == "own" and self.local.is_own:
+            self.backend: Backend = Own(self.network, self.module, self.local, self.loaders, self.arithmetic)
+        elif backend == "own":
+            self.backend = Plain(self.network, self.local.objective)
         else:
-            self.form = FORMS[form](self.network, self.local.objective)
-        self.width = self.largest_batch() if self.form.fixed_width else None
+            self.backend = BACKENDS[backend](self.network, self.local.objective)
+        self.width = self.largest_batch() if self.backend.fixed_width else None
         self._drawn: DrawnBatches | None = None
 
     @with_gpu_arithmetic
-    def time_form(self, form: str, plan: RoundPlan) -> float:
-        """Switch to a form; return its seconds for the first block after a warm-up, or infinity if it fails."""
-        self.set_form(form)
+    def time_backend(self, backend: str, plan: RoundPlan) -> float:
+        """Switch to a backend; return its seconds for the first block after a warm-up, or infinity if it fails."""
+        self.set_backend(backend)
         try:
             x_P = self.network.initial().to(self.device)
             self._train_once(plan, x_P)
@@ -343,7 +347,7 @@ class Host:
 
         def attempt(a: int, b: int) -> None:
             x_CP, batches = self.buffer(b - a), self.batches(plan, a, b)
-            self.form.train(LocalTraining(x_CP=x_CP, start=x_P, batches=batches, step=step))
+            self.backend.train(LocalTraining(x_CP=x_CP, start=x_P, batches=batches, step=step))
 
         list(self.stacks.over("timing", 0, int(plan.bounds[1]), attempt))
         if self.device.type == "cuda":
@@ -472,22 +476,22 @@ class Host:
     @contextlib.contextmanager
     def suspend_compiling(self) -> Iterator[None]:
         """Train without ``torch.compile`` in this context, for work of other shapes than the run's."""
-        form, self.form = self.form, self.form.eager_form()
+        backend, self.backend = self.backend, self.backend.eager_backend()
         try:
             yield
         finally:
-            self.form = form
+            self.backend = backend
 
     def release(self) -> None:
         """Free memory that is kept from one block to the next."""
         self._buffer, self._drawn = torch.empty(0), None
-        self.form.release()
+        self.backend.release()
         self.examples.release()
-        for host in self._of_kinds:
-            host.release()
+        for worker in self._of_kinds:
+            worker.release()
 
     def leave_device(self) -> bool:
-        """Move the server's state to the host's memory, then clients' rows, then the data; False if none is left."""
+        """Move the server's state to the worker's memory, then clients' rows, then the data; False if none is left."""
         if self.server.state is not None:
             self.server.leave()
             return True
@@ -495,12 +499,12 @@ class Host:
             return True
         if self.device.type == "cpu" or not self.measured.examples.in_memory:
             return False
-        hosts = [self, *self._of_kinds]
-        for host in hosts:
-            del host.examples, host.measured  # first, to have room for the others
-        for host in hosts:
-            host.streamed = True
-            host._load()
+        workers = [self, *self._of_kinds]
+        for worker in workers:
+            del worker.examples, worker.measured  # first, to have room for the others
+        for worker in workers:
+            worker.streamed = True
+            worker._load()
         return True
 
 

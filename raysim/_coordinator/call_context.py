@@ -34,7 +34,7 @@ pipe: Any = None
 _SENDING = threading.RLock()
 
 
-def send_to_job(message: Answer | Callable[[], object]) -> None:
+def send_to_job(message: Reply | Callable[[], object]) -> None:
     """Send an answer through ``pipe``, or a function for the job's process to call."""
     with _SENDING:
         pipe.send(message)
@@ -45,7 +45,7 @@ class JobStopped(KeyboardInterrupt):
 
 
 @dataclass(frozen=True)
-class Answer:
+class Reply:
     """A call's result, or its error with the traceback; and its warnings."""
 
     result: Any = None

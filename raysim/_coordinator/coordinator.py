@@ -40,7 +40,7 @@ from raysim._coordinator.rounds.timed_round import TimedRounds
 from raysim._coordinator.rounds.unused_settings import check_training
 from raysim._coordinator.run_folder.checkpoint_timer import CheckpointTimer
 from raysim._coordinator.run_folder.writer import RunRecord
-from raysim._coordinator.worker_group import HostLost, NoHosts, RunFleet
+from raysim._coordinator.worker_group import HostLost, NoHosts, RunWorkerGroup
 from raysim._core.common.tensor_serialisation import require_storable
 from raysim._core.common.token_counts import tokens_per_example
 from raysim._core.machine import large_vectors
@@ -63,7 +63,7 @@ from raysim._report.events import Ended, Evaluated, Event, Listener, Resumed, Ro
 if TYPE_CHECKING:
     from pandas import DataFrame
 
-RETRIES = 3  # losing more hosts in a row points to a persistent fault
+RETRIES = 3  # losing more workers in a row points to a persistent fault
 
 Verdict = Literal["counted", "over budget", "diverged"]
 """What becomes of a round. After the last two, the run ends with the server from before it."""
@@ -77,8 +77,8 @@ class Coordinator:
     decides whether a round counts, and whether another one follows.
 
     Args:
-        ready: the prepared experiment.
-        fleet: the hosts of its clients.
+        prepared: the prepared experiment.
+        worker_group: the workers of its clients.
         log: receives events, and signals when the run should stop.
         record: writes the run's folder; None to write nothing.
         listeners: additional listeners in this process.
@@ -86,42 +86,42 @@ class Coordinator:
 
     def __init__(
         self,
-        ready: Prepared,
-        fleet: RunFleet,
+        prepared: Prepared,
+        worker_group: RunWorkerGroup,
         log: EventLog | None = None,
         record: RunRecord | None = None,
         *listeners: Listener,
     ) -> None:
-        self.ready = ready
-        self.simulation = ready.simulation
-        self.fleet = fleet
+        self.prepared = prepared
+        self.simulation = prepared.simulation
+        self.worker_group = worker_group
         self.log = log or EventLog()
         self.record = record or RunRecord()
         self.listeners: tuple[Listener, ...] = (self.record, *listeners, self.log)
-        self._stepper = stepper_for(ready, fleet)
-        self.evaluator = evaluator_of(ready, fleet)
-        self._guarantee = Guarantee(ready)
-        self._auditor = Auditor(ready)
-        self.server = Server(ready.initial())
-        self._tokens_per_example = tokens_per_example(ready.setup.dataset.y_train)
+        self._stepper = stepper_for(prepared, worker_group)
+        self.evaluator = evaluator_of(prepared, worker_group)
+        self._guarantee = Guarantee(prepared)
+        self._auditor = Auditor(prepared)
+        self.server = Server(prepared.initial())
+        self._tokens_per_example = tokens_per_example(prepared.setup.dataset.y_train)
         self.tally = self._new_tally()
         require_counted(self.simulation, self.tally.row())
         self.rows: list[dict[str, Any]] = []  # metrics of every evaluated round
         self.tables: list[DataFrame] = []  # metrics of each client, in the order of the rounds
         self.cohorts: list[DataFrame] = []  # clients of the last rounds, until they are written
         self.measured: dict[str, float] = {}  # what clients reported in the last round
-        self.ending = Ending(ready.simulation)
-        self.keeps_rows = False  # whether clients keep rows, which are lost with their hosts
+        self.ending = Ending(prepared.simulation)
+        self.keeps_rows = False  # whether clients keep rows, which are lost with their workers
         self.undoes_rows = True  # after a round beyond a budget; False if nothing reads them any more
         self._has_trained = False  # in the current round
-        self._repeats = 0  # of the current round, after lost hosts
+        self._repeats = 0  # of the current round, after lost workers
         self._rollbacks = 0  # to the last checkpoint
         self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
-        self._own_code = global_generators.has_own_code(ready.simulation)
-        self._rule = with_layers(ready.simulation.rule, ready.layout.shared_parameters)
-        if ready.channel.own_rule:
-            self._stepper.with_layers = functools.partial(_with_layers, ready.layout)
-        self.rounds = _rounds_for(ready, fleet)
+        self._own_code = global_generators.has_own_code(prepared.simulation)
+        self._rule = with_layers(prepared.simulation.rule, prepared.layout.shared_parameters)
+        if prepared.channel.own_rule:
+            self._stepper.with_layers = functools.partial(_with_layers, prepared.layout)
+        self.rounds = _rounds_for(prepared, worker_group)
 
     def _new_tally(self) -> Tally:
         return Tally(examples_seen=0, tokens_seen=0 if self._tokens_per_example else None)
@@ -142,17 +142,17 @@ class Coordinator:
     def begin(self) -> None:
         """Continue from the last checkpoint, or evaluate the initial model."""
         warn_of_unread(self.simulation)
-        pool = getattr(self.fleet, "pool", None)
+        pool = getattr(self.worker_group, "pool", None)
         if pool is None or any(pool.near):
-            self.ready.require_step()
+            self.prepared.require_step()
         self._guarantee.warn_of_measurements()
         if self.record.last:
             self.restore()
-            if self.ready.network.facts.keeps_form:
-                self._auditor.check(self.server, self.fleet.find_fault, anyway=True)
+            if self.prepared.network.facts.keeps_form:
+                self._auditor.check(self.server, self.worker_group.find_fault, anyway=True)
         else:
             self._read_metrics()
-            self._auditor.check(self.server, self.fleet.find_fault)
+            self._auditor.check(self.server, self.worker_group.find_fault)
             self._evaluate(None)
 
     def run(self, rounds: int | None = None) -> Outcome:
@@ -168,7 +168,7 @@ class Coordinator:
             try:
                 with self.log.warnings_added():
                     if self.ending.reason:
-                        self._auditor.check(self.server, self.fleet.find_fault, anyway=True)
+                        self._auditor.check(self.server, self.worker_group.find_fault, anyway=True)
                     if self.ending.reason and self.rows[-1]["round"] < self.server.round:
                         self._evaluate(None)
                     self.server.fetch_model()
@@ -182,28 +182,28 @@ class Coordinator:
     def _end(self, status: str, round: int) -> Outcome:
         reason = self.ending.reason if status == "finished" else ""
         self.tell(Ended(status, round, reason))
-        ready = self.ready
+        prepared = self.prepared
         tally = self.tally
         return Outcome(
             status,
             self.server,
             self.rows,
-            ready.form,
-            ready.block,
+            prepared.backend,
+            prepared.block,
             tally.seconds,
             tally.totals(round),
-            ready.setup.module,
+            prepared.setup.module,
             self.tables,
             reason,
-            ready.setup.dataset.notes,
+            prepared.setup.dataset.notes,
             self.cohorts,
-            dict(zip(ready.network.names, map(list, ready.network.shapes), strict=True)),
+            dict(zip(prepared.network.names, map(list, prepared.network.shapes), strict=True)),
         )
 
     # ---- one round -------------------------------------------------------------------------------------------
 
     def _try_round(self) -> Outcome | None:
-        """Run a round, and recover if it loses a host or finds no clients; return the outcome if the run diverged.
+        """Run a round, and recover if it loses a worker or finds no clients; return the outcome if the run diverged.
 
         If the round may exceed a budget, the clients' rows are copied first, so that it can be undone.
         """
@@ -214,8 +214,8 @@ class Coordinator:
                 if self.ending.near and self.undoes_rows:
                     backup = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raysim-")))
                     with self.log.warnings_added():
-                        self.server.fetch_model()  # undoing the round may replace hosts
-                        self.fleet.save_rows(backup)
+                        self.server.fetch_model()  # undoing the round may replace workers
+                        self.worker_group.save_rows(backup)
                 return self._run_round(backup)
             except NoMoreRounds as error:
                 self.tell(Warned.of(str(error), TrainingWarning))
@@ -239,19 +239,23 @@ class Coordinator:
             if not self.is_evaluated(server.round + 1):
                 self.rounds.defer_model(clients)
             # 2. Measure what needs the global model from before the round.
-            loss_C = losses(self.ready, self.fleet, clients.ids, server) if clients.recording else None
+            loss_C = (
+                losses(self.prepared, self.worker_group, clients.ids, server) if clients.recording else None
+            )
             probed = self.probe(clients, after=False)
             # 3. Run the rule: clients train, and the server aggregates.
             with self._seed_generators(server.round, "round"):
                 after = self.step(server, clients)
             seconds = time.perf_counter() - begin
-            check_training(self.ready, clients, server, after)
+            check_training(self.prepared, clients, server, after)
             recorded = []
             if loss_C is not None:
-                recorded.append(cohort_table(self.ready, self.fleet, clients, server, after, loss_C))
+                recorded.append(
+                    cohort_table(self.prepared, self.worker_group, clients, server, after, loss_C)
+                )
         self._has_trained = True
         self._repeats = 0
-        self.keeps_rows = self.keeps_rows or self.fleet.keeps_rows
+        self.keeps_rows = self.keeps_rows or self.worker_group.keeps_rows
         # 4. Count the round, unless it has diverged or exceeds a budget.
         verdict = self.accept(after, clients, seconds)
         if verdict == "over budget":
@@ -291,20 +295,20 @@ class Coordinator:
         return Server(after.x_or_deferred, server.round + 1, after.state, after.statistics)
 
     def _run_rule(self, clients: Clients | Arrivals, server: Server) -> Server:
-        begun = Server(server.x_or_deferred, server.round, server.state, self.ready.statistics)
+        begun = Server(server.x_or_deferred, server.round, server.state, self.prepared.statistics)
         given = begun
-        if self.ready.channel.own_rule:
+        if self.prepared.channel.own_rule:
             is_read_again = self.simulation.placement.actors or self.ending.budgets or clients.recording
             given = copy_server(begun, with_state=bool(is_read_again))
             if isinstance(clients, Clients):
                 clients.given = given.x_or_deferred, dict(given.state.rule)
         with self._stepper.in_use():
-            seen = as_rule_sees(clients, self.ready.channel.by_id)
+            seen = as_rule_sees(clients, self.prepared.channel.by_id)
             with self._guarantee.watch_clients(seen) as watched:
                 after = self._rule.round(cast("Any", watched), given)
             _require_server(self._rule, begun, after)
-            if self.ready.kinds and isinstance(clients, Clients) and clients.sent_models:
-                after = with_unheld_weights(self.ready.kinds, clients.ids, begun, after)
+            if self.prepared.kinds and isinstance(clients, Clients) and clients.sent_models:
+                after = with_unheld_weights(self.prepared.kinds, clients.ids, begun, after)
             return clients.settled(after)
 
     def probe(self, clients: Clients | Arrivals, after: bool) -> dict[str, float]:
@@ -314,9 +318,9 @@ class Coordinator:
         probes = [p for p in self.simulation.probes if p.after == after]
         if not probes:
             return {}
-        server = dataclasses.replace(before_evaluation(self.server), statistics=self.ready.statistics)
+        server = dataclasses.replace(before_evaluation(self.server), statistics=self.prepared.statistics)
         if isinstance(clients, Arrivals):  # the few that arrived are the fast ones, and cannot be asked again
-            clients = self.rounds.clients(self.ready.plan(clients.round), server, recording=False)
+            clients = self.rounds.clients(self.prepared.plan(clients.round), server, recording=False)
         with self._seed_generators(clients.round, f"probes {after}"):
             return measure(probes, clients, self.simulation.rule, server)
 
@@ -326,7 +330,7 @@ class Coordinator:
         tally = dataclasses.replace(self.tally)
         measured = clients.measured()
         tally.add(clients, seconds)
-        examples = examples_seen(clients, self.simulation.local, self.ready.shards.sizes_N)
+        examples = examples_seen(clients, self.simulation.local, self.prepared.shards.sizes_N)
         tally.see(examples, self._tokens_per_example)
         if not self.ending.allows(measured | self._totals(after, tally)):
             return "over budget"
@@ -347,7 +351,7 @@ class Coordinator:
         """Audit and evaluate the model, and write a checkpoint, if they are due."""
         sim = self.simulation
         round = self.server.round
-        self._auditor.check(self.server, self.fleet.find_fault)
+        self._auditor.check(self.server, self.worker_group.find_fault)
         if self.is_evaluated(round):
             self._evaluate(clients)
         measured = clients.measured() | self._server_totals() | self._guarantee.withdrawn(self.server)
@@ -434,10 +438,10 @@ class Coordinator:
 
     def _server_totals(self, server: Server | None = None) -> dict[str, float]:
         """Return the totals that the server's state holds: simulated time, and bits above the groups."""
-        ready = self.ready
+        prepared = self.prepared
         state = (server or self.server).state
-        times = times_of(state, ready.times) if ready.times else {}
-        return times if ready.channel.group_N is None else times | top_bits(state)
+        times = times_of(state, prepared.times) if prepared.times else {}
+        return times if prepared.channel.group_N is None else times | top_bits(state)
 
     def _checkpoint(self, timed: bool = False) -> None:
         self.complete_layers()
@@ -454,11 +458,11 @@ class Coordinator:
         last = self.record.last
         if last is None:
             self.tally = self._new_tally()
-            self.server = Server(self.ready.initial())
+            self.server = Server(self.prepared.initial())
             self.measured = {}
             self.begin()
             return
-        self.server = last.server(self.ready.P)
+        self.server = last.server(self.prepared.P)
         self.tally = Tally(**last.manifest.get("tally", {}))
         require_counted(self.simulation, self.tally.row())
         self.measured = last.manifest.get("measured", {})
@@ -478,10 +482,10 @@ class Coordinator:
             self.record.update_experiment(self)
 
     def _repeat(self, error: HostLost) -> None:
-        """Repeat a round that lost a host, from the last checkpoint if clients' rows were lost with it."""
+        """Repeat a round that lost a worker, from the last checkpoint if clients' rows were lost with it."""
         self._repeats += 1
         if self._repeats > RETRIES or isinstance(error, NoHosts):
-            if self.server.round and not self.keeps_rows and not self.fleet.keeps_rows:
+            if self.server.round and not self.keeps_rows and not self.worker_group.keeps_rows:
                 self._checkpoint()  # the server has all of the run's state
             raise error
         self.tell(Warned.of(f"{error} Round {self.server.round} is repeated.", InfrastructureWarning))
@@ -489,7 +493,7 @@ class Coordinator:
             self.restore()
 
     def _go_back(self, error: HostLost) -> None:
-        """Return to the last checkpoint after losing a host between rounds."""
+        """Return to the last checkpoint after losing a worker between rounds."""
         self._rollbacks += 1
         if self._rollbacks > RETRIES or isinstance(error, NoHosts):
             raise error
@@ -505,10 +509,10 @@ class Coordinator:
         if not self.undoes_rows:
             return
         if backup:
-            self.fleet.load_rows(sorted(backup.iterdir()))
+            self.worker_group.load_rows(sorted(backup.iterdir()))
             return
         with tempfile.TemporaryDirectory(prefix="raysim-") as now:
-            keeps = self.fleet.save_rows(Path(now))
+            keeps = self.worker_group.save_rows(Path(now))
         if keeps:
             self.restore()  # and repeat the rounds since then, up to this one
 
@@ -518,14 +522,14 @@ def _with_layers(layout: Layout, optimizer: Optimizer, x_P: Tensor) -> Optimizer
     return with_layers(optimizer, layout.shared_parameters) if x_P.shape == (layout.P,) else optimizer
 
 
-def _rounds_for(ready: Prepared, fleet: RunFleet) -> Rounds:
-    if not ready.simulation.rule.waits:
-        return AsynchronousRounds(ready, fleet)
-    if ready.times is None:
-        return Rounds(ready, fleet)
-    if ready.times.devices.ring_changes:
-        return RingRounds(ready, fleet)
-    return TimedRounds(ready, fleet)
+def _rounds_for(prepared: Prepared, worker_group: RunWorkerGroup) -> Rounds:
+    if not prepared.simulation.rule.waits:
+        return AsynchronousRounds(prepared, worker_group)
+    if prepared.times is None:
+        return Rounds(prepared, worker_group)
+    if prepared.times.devices.ring_changes:
+        return RingRounds(prepared, worker_group)
+    return TimedRounds(prepared, worker_group)
 
 
 def _require_server(rule: Rule, server: Server, after: object) -> None:

@@ -15,7 +15,7 @@ from raysim._clients.neural_network.buffers_and_frozen_weights import StateChang
 from raysim._coordinator.legacy.checkpoint_choices import read_choices
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.preparation.resume_choices import ResumeChoices
-from raysim._coordinator.run_driver import Conductor
+from raysim._coordinator.run_driver import RunDriver
 from raysim._coordinator.run_folder.writer import checkpoint_facts
 from raysim._core.server import Server
 from raysim._experiment.storage import checkpoint, manifest
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
 
 
-class IncrementalRun(Conductor):
+class IncrementalRun(RunDriver):
     """Runs one experiment a few rounds at a time, without a folder. Results are those of an uninterrupted run.
 
     Args:
-        simulation: the experiment. Its data are loaded, its hosts started and the initial model evaluated at once.
-        log, while_running: see ``Conductor``.
+        simulation: the experiment. Its data are loaded, its workers started and the initial model evaluated at once.
+        log, while_running: see ``RunDriver``.
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class IncrementalRun(Conductor):
         run = self.coordinator
         facts = checkpoint_facts(run) | {"rows": list(run.rows), "made_by": self._made_by}
         root.mkdir(parents=True, exist_ok=True)
-        saved = checkpoint.save(root, run.server, run.fleet.save_rows, facts)
+        saved = checkpoint.save(root, run.server, run.worker_group.save_rows, facts)
         if run.keeps_rows and self.simulation.placement.actors:
             self._keep_copy(saved)
 
@@ -97,19 +97,19 @@ class IncrementalRun(Conductor):
         self.coordinator.restore()
 
     def close(self) -> None:
-        """Release the hosts and delete temporary files."""
+        """Release the workers and delete temporary files."""
         self._copies.close()
         super().close()
 
     def _differs_from(self, choices: ResumeChoices) -> bool:
-        """Return whether a checkpoint has other rows, or another form that ``auto`` has chosen on this device."""
-        ready = self.coordinator.ready
+        """Return whether a checkpoint has other rows, or another backend that ``auto`` has chosen on this device."""
+        prepared = self.coordinator.prepared
         state = choices.network.facts.state if choices.network else None
-        if (self.simulation.local.is_own or state) and state != ready.network.facts.state:
+        if (self.simulation.local.is_own or state) and state != prepared.network.facts.state:
             return True
-        forms = {ready.form, choices.form}
-        is_other = len(forms) > 1 and forms <= {"loop", "stacked", "inplace", "fused"}
-        return is_other and self.simulation.execution.form == "auto" and choices.device == ready.device
+        backends = {prepared.backend, choices.backend}
+        is_other = len(backends) > 1 and backends <= {"loop", "stacked", "inplace", "fused"}
+        return is_other and self.simulation.execution.form == "auto" and choices.device == prepared.device
 
     def _give_up(self, changed: StateChanged) -> None:
         if not self._made_by:

@@ -1,6 +1,6 @@
 """The user's process: starts and resumes runs, passes their events to listeners, and makes their results.
 
-The run itself is ``conduct``, called here or, through ``run_on_ray.py``, in a coordinator actor.
+The run itself is ``drive_run``, called here or, through ``run_on_ray.py``, in a coordinator actor.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raysim._clients.rows.personal_layers import whole_model
 from raysim._coordinator.listeners.events import EventLog, Hook, Listeners, Watch, Watcher, interruptible
 from raysim._coordinator.listeners.logger_listener import Loggers, RunLogging
 from raysim._coordinator.outcome import Outcome
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder import resuming, writer
 from raysim._core.common.name_hints import hinted
 from raysim._core.files.file_paths import absolute, paths
@@ -272,7 +272,7 @@ def _run(
             outcome = run_in_actor(simulation, place, again, listeners.on_event)
         else:
             with interruptible(log.stop):
-                outcome = conduct(simulation, place, again, log)
+                outcome = drive_run(simulation, place, again, log)
         result = make_result(simulation, place, outcome)
         if draws and place is not None and len(outcome.rows) > 1:
             _save_figures(result)

@@ -24,7 +24,7 @@ class Outcome:
         status: "finished", "diverged" or "stopped".
         server: the server after the last round or, if the run diverged, after the round before.
         rows: metrics of every evaluated round.
-        form: execution form.
+        backend: backend.
         block: clients per block.
         seconds: wall time spent in rounds, excluding start-up and evaluation.
         totals: rounds, bits, client updates, examples and tokens, including those after the last evaluation.
@@ -39,7 +39,7 @@ class Outcome:
     status: str
     server: Server
     rows: list[dict[str, Any]]
-    form: str
+    backend: str
     block: int
     seconds: float
     totals: dict[str, float] = field(default_factory=dict)

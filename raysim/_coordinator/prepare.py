@@ -11,7 +11,7 @@ from torch import Tensor
 
 from raysim._clients.backends.block_size import shares_of
 from raysim._clients.client_kinds import Kinds
-from raysim._clients.execution import first_form
+from raysim._clients.execution import first_backend
 from raysim._clients.hardware.allocator import give_back
 from raysim._clients.hardware.gpu_choice import training_flops
 from raysim._clients.hardware.hardware_fingerprint import require_portable
@@ -64,16 +64,16 @@ class Prepared:
 
     Args:
         simulation: the experiment.
-        setup: the data that hosts are built from, with the form "stacked" until forms are timed.
+        setup: the data that workers are built from, with the backend "stacked" until backends are timed.
         network: the network and its loss.
         channel: compresses, protects and counts messages.
         device: "cpu" or "cuda".
-        form: execution form; "fastest" until forms are timed.
+        backend: backend; "fastest" until backends are timed.
         block: clients per block at most.
         cohort: clients per round.
         times: simulated time that clients take; None if the experiment simulates none.
         unused: the reason why a worthwhile GPU is not used, with advice; "" otherwise.
-        forms: the forms that "fastest" chooses from.
+        backends: the backends that "fastest" chooses from.
     """
 
     simulation: Simulation
@@ -81,12 +81,12 @@ class Prepared:
     network: NetworkFunction
     channel: Channel
     device: str
-    form: str
+    backend: str
     block: int
     cohort: int
     times: ClientTimes | None = None
     unused: str = ""
-    forms: tuple[str, ...] = ()
+    backends: tuple[str, ...] = ()
 
     @property
     def shards(self) -> Shards:
@@ -102,7 +102,7 @@ class Prepared:
         """Return what a checkpoint records about the networks, so that a resumed run computes them alike."""
         facts = self.network.facts.to_json()
         if self.kinds:
-            facts["kinds"] = [each.facts.to_json() | {"form": each.form} for each in self.kinds.checked]
+            facts["kinds"] = [each.facts.to_json() | {"form": each.backend} for each in self.kinds.checked]
         return facts
 
     @property
@@ -191,7 +191,7 @@ class Prepared:
     def least_step(self) -> float:
         """Bytes that a client's step is sure to take; 0 for small steps, and for compiled loops."""
         sim = self.simulation
-        if self.form == "fused":
+        if self.backend == "fused":
             return 0.0
         return minimum_memory.least_step(
             sim.model, self.setup.module, self.setup.dataset, sim.local, self.batch
@@ -199,16 +199,16 @@ class Prepared:
 
     def require_step(self) -> None:
         """For clients on this machine, refuse a step that cannot fit, and warn of one that may not."""
-        if self.device == "cpu" and self.form != "fused":
+        if self.device == "cpu" and self.backend != "fused":
             minimum_memory.require_step(self.least_step, self.setup.dataset, self.batch)
             if not self.large:  # footprint.py warns of those
                 minimum_memory.warn_of_step(
                     self.network, self.setup.dataset, self.simulation.local, self.batch
                 )
 
-    def running_as(self, form: str) -> Prepared:
-        """Return the same experiment in another execution form."""
-        return replace(self, form=form, setup=replace(self.setup, form=form))
+    def running_as(self, backend: str) -> Prepared:
+        """Return the same experiment in another backend."""
+        return replace(self, backend=backend, setup=replace(self.setup, backend=backend))
 
 
 def prepare(
@@ -218,7 +218,7 @@ def prepare(
     found: SharedState = restarts.NOTHING,
     try_rule: RuleTrial | None = None,
 ) -> Prepared:
-    """Load the data, check the network, and choose form and block.
+    """Load the data, check the network, and choose backend and block.
 
     Args:
         simulation: the experiment.
@@ -234,12 +234,14 @@ def prepare(
     dataset, shards = _load_data(simulation, read)
     attempt = functools.partial(_prepare_on, simulation, dataset, shards, resumed, try_rule)
     # The checks may find buffers that training changes; the run is then prepared again.
-    ready = attempt(found) if resumed else restarts.repeat_attempt(attempt, found)
-    if ready.form == "fastest" and not simulation.placement.actors:  # forms are timed before the run's check
-        ready.require_step()
-    if ready.large:
+    prepared = attempt(found) if resumed else restarts.repeat_attempt(attempt, found)
+    if (
+        prepared.backend == "fastest" and not simulation.placement.actors
+    ):  # forms are timed before the run's check
+        prepared.require_step()
+    if prepared.large:
         give_back()
-    return ready
+    return prepared
 
 
 def _prepare_on(
@@ -264,10 +266,10 @@ def _prepare_on(
     fit_statistics(sim, network, dataset, shards, layout.statistics)
     roster = roster_of(dataset, shards, who_trains(sim.evaluation, shards, sim.seed))
     channel = build_channel(sim, dataset, shards, layout, roster, resumed is not None)
-    device, unused, form, block, forms, built = choose_computing(
+    device, unused, backend, block, backends, built = choose_computing(
         sim, dataset, shards, networks, resumed, try_rule
     )
-    block = block_for_optimizer(sim.local, layout, block, form, resumed is not None)
+    block = block_for_optimizer(sim.local, layout, block, backend, resumed is not None)
     count_flops = lambda: max(each.flops for each in built) if built else training_flops(network, dataset)
     times = build_times(sim, shards, roster, count_flops)
     kinds = None
@@ -276,10 +278,10 @@ def _prepare_on(
         channel = replace(channel, kinds=kinds)
         if times:  # the speeds in it decide the kinds
             times.kinds = kinds
-    setup = _build_setup(sim, dataset, shards, networks, form, keep, kinds)
+    setup = _build_setup(sim, dataset, shards, networks, backend, keep, kinds)
     cohort = sim.cohort_size(shards.number)
     sim = with_named_nodes(sim, roster)
-    return Prepared(sim, setup, network, channel, device, form, block, cohort, times, unused, forms)
+    return Prepared(sim, setup, network, channel, device, backend, block, cohort, times, unused, backends)
 
 
 def _build_setup(
@@ -287,7 +289,7 @@ def _build_setup(
     dataset: Dataset,
     shards: Shards,
     networks: Networks,
-    form: str,
+    backend: str,
     keep: tuple[str, ...],
     kinds: Kinds | None,
 ) -> Setup:
@@ -298,7 +300,7 @@ def _build_setup(
         module=networks.module,
         local=with_example_noise(sim, shards.sizes_N),
         seed=sim.seed,
-        form=first_form(form),
+        backend=first_backend(backend),
         facts=networks.function.facts,
         precision="bfloat16" if sim.execution.precision == "bfloat16" else "float32",
         keep=keep,

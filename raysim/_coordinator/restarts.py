@@ -3,7 +3,7 @@
 A run also begins again, on plain copies of its network, if an audit fails. An audit tries one client, so no earlier
 round is known to be right; and the result then depends neither on when the fault showed, nor on interruptions.
 
-Rules, optimisers and compressors keep vectors of a row's length in forms of their own, so rows cannot grow during a
+Rules, optimisers and compressors keep vectors of a row's length in backends of their own, so rows cannot grow during a
 run. Nearly always the first client of the first round shows what changes, and little is lost.
 """
 

@@ -1,4 +1,4 @@
-"""The run's process: opens the folder, prepares the experiment, starts its hosts, runs the rounds and closes all.
+"""The run's process: opens the folder, prepares the experiment, starts its workers, runs the rounds and closes all.
 
 That process is the user's own or a coordinator actor; ``launch.py`` decides.
 """
@@ -35,7 +35,7 @@ from raysim._coordinator.preparation.device_advice import advice, computes
 from raysim._coordinator.preparation.resume_choices import ResumeChoices
 from raysim._coordinator.prepare import Prepared, prepare
 from raysim._coordinator.run_folder.writer import RunFolder, RunRecord
-from raysim._coordinator.worker_group import HostLost, LocalFleet, NoHosts
+from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup, NoHosts
 from raysim._core.interfaces import Dataset
 from raysim._core.machine import large_vectors
 from raysim._core.user_code import component_copies
@@ -56,7 +56,7 @@ AUDITED = "An audit by plain PyTorch has failed after round {}, so the run begin
 
 @emptying_cache()
 @torch_defaults()
-def conduct(
+def drive_run(
     simulation: Simulation,
     place: Path | str | None = None,
     resume: bool = False,
@@ -90,7 +90,7 @@ def conduct(
                 last = folder.open(simulation) if folder else None
                 read = data_to_resume_on(place or "", simulation, last)
                 begun = with_rounds_as_begun(simulation, last)
-            run = Conductor(begun, log, folder, telemetry, reserved, reuse_memory)
+            run = RunDriver(begun, log, folder, telemetry, reserved, reuse_memory)
             stack.callback(run.close)
             run.start(read_choices(last.manifest) if last else None, read)
             return run.advance()
@@ -117,8 +117,8 @@ def reuse_memory() -> Iterator[None]:
             large_vectors.reuse(False)
 
 
-class Conductor:
-    """Drives one run: prepares it, starts its hosts, and runs its rounds.
+class RunDriver:
+    """Drives one run: prepares it, starts its workers, and runs its rounds.
 
     It restarts if training changes a buffer that clients did not share yet.
 
@@ -128,7 +128,7 @@ class Conductor:
         folder: the run's open folder; None to write nothing.
         telemetry: exports Ray metrics.
         reserved: resources for client actors, if they are reserved already.
-        while_running: returns a context that lasts as long as the hosts.
+        while_running: returns a context that lasts as long as the workers.
     """
 
     coordinator: Coordinator
@@ -149,12 +149,12 @@ class Conductor:
         self._telemetry = telemetry
         self._reserved = reserved
         self._while_running = while_running
-        self._hosts = ExitStack()
+        self._workers = ExitStack()
         self._found = restarts.NOTHING  # what attempts that were given up have added to the rows
-        self._has_hosts = self._gave_up = False
+        self._has_workers = self._gave_up = False
 
     def start(self, resumed: ResumeChoices | None = None, read: Dataset | None = None) -> None:
-        """Start the hosts, and evaluate the initial model or restore the folder's checkpoint; see ``prepare``."""
+        """Start the workers, and evaluate the initial model or restore the folder's checkpoint; see ``prepare``."""
         self._found = restarts.NOTHING
         self._repeat(lambda: self._begin(resumed, read), again=lambda: None)
 
@@ -166,9 +166,9 @@ class Conductor:
         return self._repeat(run, again=run)
 
     def close(self) -> None:
-        """Release the hosts."""
-        self._has_hosts = False
-        self._hosts.close()
+        """Release the workers."""
+        self._has_workers = False
+        self._workers.close()
 
     def _repeat(self, work: Callable[[], T], again: Callable[[], T]) -> T:
         """Return ``work()``. If the rows must grow, begin at round 0 and return ``again()``."""
@@ -186,26 +186,26 @@ class Conductor:
         parts = own_objects(self._simulation)
         if resumed is None:
             component_copies.undo_last_run(parts)
-        self._hosts.enter_context(component_copies.note_changes(parts))
+        self._workers.enter_context(component_copies.note_changes(parts))
         with self._log.warnings_added():
-            ready = prepare(self._simulation, resumed, read, self._found, try_rule=find_rule_obstacle)
+            prepared = prepare(self._simulation, resumed, read, self._found, try_rule=find_rule_obstacle)
             if self._folder and self._gave_up:
                 self._folder.begin_again()
             elif self._folder:
-                self._folder.record_origin(ready)
+                self._folder.record_origin(prepared)
             self._gave_up = False
             self.coordinator = _start_coordinator(
-                ready, self._log, self._folder, self._telemetry, self._reserved
+                prepared, self._log, self._folder, self._telemetry, self._reserved
             )
-            self._hosts.callback(self.coordinator.fleet.close)
-            self._has_hosts = True
-        self._hosts.enter_context(self._while_running())
+            self._workers.callback(self.coordinator.worker_group.close)
+            self._has_workers = True
+        self._workers.enter_context(self._while_running())
         with self._log.warnings_added():
             self.coordinator.begin()
 
     def _give_up(self, changed: StateChanged) -> None:
-        """Say why rounds are lost, and close the hosts. An error of ``prepare`` is final."""
-        if not self._has_hosts:
+        """Say why rounds are lost, and close the workers. An error of ``prepare`` is final."""
+        if not self._has_workers:
             raise changed
         if round := self.coordinator.server.round:
             is_audit = isinstance(changed, NeedsPlainCopies)
@@ -221,9 +221,9 @@ class Conductor:
 def coordinator_of(
     simulation: Simulation, watch: Watch | None = None, found: SharedState = restarts.NOTHING
 ) -> Coordinator:
-    """Prepare an experiment and start its hosts; return the coordinator, which writes no folder.
+    """Prepare an experiment and start its workers; return the coordinator, which writes no folder.
 
-    The caller closes the hosts with ``coordinator.fleet.close()``.
+    The caller closes the workers with ``coordinator.worker group.close()``.
 
     Args:
         simulation: the experiment.
@@ -236,82 +236,84 @@ def coordinator_of(
 
 
 def _start_coordinator(
-    ready: Prepared,
+    prepared: Prepared,
     log: EventLog,
     record: RunRecord | None = None,
     telemetry: Telemetry | None = None,
     reserved: Any = None,
 ) -> Coordinator:
-    """Start the hosts, time execution forms if the experiment asks for it, and return the coordinator."""
-    if ready.form == "fused" and not is_filled():
+    """Start the workers, time execution backends if the experiment asks for it, and return the coordinator."""
+    if prepared.backend == "fused" and not is_filled():
         log.on_event(Waiting("compiling local training for this machine, which takes some 15 seconds, once"))
-    fleet = start_fleet(ready, log, reserved)
-    if fleet.form != ready.setup.form:
-        ready = ready.running_as(fleet.form)
+    worker_group = start_worker_group(prepared, log, reserved)
+    if worker_group.backend != prepared.setup.backend:
+        prepared = prepared.running_as(worker_group.backend)
     try:
-        needed = _memory(ready, fleet)
-        if ready.form == "fastest":
-            ready = _in_fastest_form(ready, fleet, log)
+        needed = _memory(prepared, worker_group)
+        if prepared.backend == "fastest":
+            prepared = _in_fastest_backend(prepared, worker_group, log)
     except BaseException:
-        fleet.close()
+        worker_group.close()
         raise
-    coordinator = Coordinator(ready, fleet, log, record, *([telemetry] if telemetry else []))
-    if ready.large:
+    coordinator = Coordinator(prepared, worker_group, log, record, *([telemetry] if telemetry else []))
+    if prepared.large:
         give_back()
-    coordinator.tell(_ready(ready, fleet, needed, resumed=record is not None and record.last is not None))
+    coordinator.tell(
+        _prepared(prepared, worker_group, needed, resumed=record is not None and record.last is not None)
+    )
     return coordinator
 
 
-def start_fleet(ready: Prepared, log: EventLog, reserved: Any = None) -> Any:
-    """Start the hosts of an experiment's clients: this process, or client actors.
+def start_worker_group(prepared: Prepared, log: EventLog, reserved: Any = None) -> Any:
+    """Start the workers of an experiment's clients: this process, or client actors.
 
     Args:
-        ready: the prepared experiment.
+        prepared: the prepared experiment.
         log: receives events while waiting for the cluster.
         reserved: resources for client actors; None to reserve them.
     """
-    place = ready.simulation.placement
+    place = prepared.simulation.placement
     if place.actors == 0:
-        return LocalFleet(ready.setup, ready.device)
-    from raysim._actors.ray_worker_group import RayFleet  # imports Ray
+        return LocalWorkerGroup(prepared.setup, prepared.device)
+    from raysim._actors.ray_worker_group import RayWorkerGroup  # imports Ray
 
     def report_waiting(text: str) -> None:
         if log.stopping:
             raise NoHosts("The run was stopped while it waited for client actors.")
         log.on_event(Waiting(text))
 
-    return RayFleet.start(ready.setup, place, report_waiting, reserved)
+    return RayWorkerGroup.start(prepared.setup, place, report_waiting, reserved)
 
 
-def _memory(ready: Prepared, fleet: Any) -> int:
+def _memory(prepared: Prepared, worker_group: Any) -> int:
     """Check the memory that a large model on CPUs will take on this machine, and return it; 0 for other runs."""
-    if not ready.large or ready.device != "cpu":
+    if not prepared.large or prepared.device != "cpu":
         return 0
     return peak_memory.check_peak_memory(
-        ready, sum(fleet.pool.near) if ready.simulation.placement.actors else 0
+        prepared, sum(worker_group.pool.near) if prepared.simulation.placement.actors else 0
     )
 
 
-def _in_fastest_form(ready: Prepared, fleet: Any, log: EventLog) -> Prepared:
-    """Return the experiment in the execution form that trains its first block fastest."""
-    seconds = fleet.choose_form(ready.forms, ready.plan(0))
-    log.on_event(Timed(seconds, fleet.form))
-    return ready.running_as(fleet.form)
+def _in_fastest_backend(prepared: Prepared, worker_group: Any, log: EventLog) -> Prepared:
+    """Return the experiment in the backend that trains its first block fastest."""
+    seconds = worker_group.choose_backend(prepared.backends, prepared.plan(0))
+    log.on_event(Timed(seconds, worker_group.backend))
+    return prepared.running_as(worker_group.backend)
 
 
-def _ready(ready: Prepared, fleet: Any, memory: int, resumed: bool) -> Ready:
+def _prepared(prepared: Prepared, worker_group: Any, memory: int, resumed: bool) -> Ready:
     return Ready(
-        ready.shards.number,
-        ready.cohort,
-        ready.P,
-        ready.form,
-        ready.largest_block,
-        int(ready.shards.start_N[-1]),
-        ready.simulation.rounds,
-        computes(ready, fleet.kernels),
-        list(advice(ready, resumed)),
+        prepared.shards.number,
+        prepared.cohort,
+        prepared.P,
+        prepared.backend,
+        prepared.largest_block,
+        int(prepared.shards.start_N[-1]),
+        prepared.simulation.rounds,
+        computes(prepared, worker_group.kernels),
+        list(advice(prepared, resumed)),
         memory,
-        on_local_gpu=ready.device == "cuda" and not ready.simulation.placement.actors,
+        on_local_gpu=prepared.device == "cuda" and not prepared.simulation.placement.actors,
     )
 
 

@@ -55,27 +55,27 @@ def timeline(simulation: Simulation, rounds: int = 5) -> Timeline:
 def _run_rounds(run: Coordinator, rounds: int) -> Timeline:
     tasks = 0
     spans, changes, arrivals = list[tuple[str, int, float, float]](), list[float](), None
-    assert run.ready.times is not None
+    assert run.prepared.times is not None
     try:
-        while tasks < min(MOST, rounds * run.ready.cohort):
+        while tasks < min(MOST, rounds * run.prepared.cohort):
             clients = run.clients()
             run.server = run.step(clients=clients)
             changes.append(seconds_of(run.server.state))
             if isinstance(clients, Arrivals):
                 arrivals, done = clients, clients.done
                 spans += _task_spans(
-                    arrivals, done.ids_C, done.begin_C, done.end_C, done.waited_C2, run.ready.times
+                    arrivals, done.ids_C, done.begin_C, done.end_C, done.waited_C2, run.prepared.times
                 )
             else:
                 spans += _in_seconds(clients.clock.spans if clients.clock else [])
             tasks += max(1, clients.number)
         if arrivals is not None:
-            spans += _task_spans(arrivals, *_at_work(arrivals.flight), run.ready.times)
+            spans += _task_spans(arrivals, *_at_work(arrivals.flight), run.prepared.times)
     except NoMoreRounds as error:
         if not spans:
             raise ConfigError(str(error)) from None
     finally:
-        run.fleet.close()
+        run.worker_group.close()
     return Timeline(spans, changes)
 
 

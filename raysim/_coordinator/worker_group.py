@@ -1,4 +1,4 @@
-"""Fleets of hosts: their interface, and the fleet with a single host in this process."""
+"""Worker groups of workers: their interface, and the worker group with a single worker in this process."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.hardware_fingerprint import kernels
 from raysim._clients.round_plan import RoundPlan
 from raysim._clients.rows.gossip_mixing import Mixing
-from raysim._clients.worker import Host, Setup
+from raysim._clients.worker import ClientWorker, Setup
 from raysim._coordinator.audit.on_worker import Audit, find_fault
 from raysim._exchange.channel.at_server.by_client_kind import by_kind
 from raysim._exchange.channel.at_server.server_training import work_on
-from raysim._exchange.channel.block_reply import answer
-from raysim._exchange.channel.exchange import Exchange, Fleet, Partial
+from raysim._exchange.channel.block_reply import reply
+from raysim._exchange.channel.exchange import Exchange, Partial, WorkerGroup
 from raysim._experiment.storage import checkpoint
 
 
 class HostLost(RuntimeError):
-    """Hosts died during an exchange. They have been replaced by new ones without rows."""
+    """Workers died during an exchange. They have been replaced by new ones without rows."""
 
 
 class NoHosts(HostLost):
-    """Hosts died, and the run cannot wait any longer for others."""
+    """Workers died, and the run cannot wait any longer for others."""
 
 
-class RunFleet(Fleet, Protocol):
-    """A fleet for a whole run, whose clients may keep rows from round to round."""
+class RunWorkerGroup(WorkerGroup, Protocol):
+    """A worker group for a whole run, whose clients may keep rows from round to round."""
 
     keeps_rows: bool
-    """True if clients keep rows that would be lost with a host."""
+    """True if clients keep rows that would be lost with a worker."""
 
     @property
     def kernels(self) -> list[dict[str, str]]:
@@ -48,7 +48,7 @@ class RunFleet(Fleet, Protocol):
         ...
 
     def find_fault(self, audit: Audit, x_P: Tensor) -> str:
-        """Run an audit on one host; see ``audit/on_worker.py``."""
+        """Run an audit on one worker; see ``audit/on_worker.py``."""
         ...
 
     def save_rows(self, folder: Path) -> int:
@@ -60,98 +60,98 @@ class RunFleet(Fleet, Protocol):
         ...
 
     def close(self) -> None:
-        """Free the hosts' resources."""
+        """Free the workers' resources."""
         ...
 
 
-class LocalFleet:
-    """One host for all clients, in this process.
+class LocalWorkerGroup:
+    """One worker for all clients, in this process.
 
     Args:
         setup: the prepared experiment.
         device: "cpu" or "cuda".
     """
 
-    keeps_rows = False  # the only host cannot die without this process
+    keeps_rows = False  # the only worker cannot die without this process
 
     def __init__(self, setup: Setup, device: str = "cpu") -> None:
-        self.host = Host(setup, device)
+        self.worker = ClientWorker(setup, device)
         self.setup = setup
 
     @property
     def kernels(self) -> list[dict[str, str]]:
-        """See ``RunFleet``."""
-        return [kernels(self.host.device.type)]
+        """See ``RunWorkerGroup``."""
+        return [kernels(self.worker.device.type)]
 
     @property
-    def form(self) -> str:
-        """The execution form in use: "loop" if the device cannot stack the network, whatever was planned."""
-        return self.host.form_name
+    def backend(self) -> str:
+        """The backend in use: "loop" if the device cannot stack the network, whatever was planned."""
+        return self.worker.backend_name
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
-        """See ``Fleet``."""
-        return by_kind(self._answers, self.setup, exchange)
+        """See ``WorkerGroup``."""
+        return by_kind(self._replies, self.setup, exchange)
 
-    def _answers(self, exchange: Exchange) -> list[Partial]:
-        return [answer(self.host.of_kind(exchange.kind), exchange)]
+    def _replies(self, exchange: Exchange) -> list[Partial]:
+        return [reply(self.worker.of_kind(exchange.kind), exchange)]
 
     def mix(self, name: str, mixing: Mixing) -> int:
-        """See ``Fleet``."""
-        return self.host.mix(name, mixing)
+        """See ``WorkerGroup``."""
+        return self.worker.mix(name, mixing)
 
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
-        """See ``Fleet``."""
-        return self.host.rows.pick(name, ids).cpu()
+        """See ``WorkerGroup``."""
+        return self.worker.rows.pick(name, ids).cpu()
 
     def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
-        """See ``RunFleet``."""
-        return self.host.rows.put(to_K, self.host.rows.peek(from_K, owners))
+        """See ``RunWorkerGroup``."""
+        return self.worker.rows.put(to_K, self.worker.rows.peek(from_K, owners))
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
-        """See ``Fleet``."""
+        """See ``WorkerGroup``."""
         return pool_scores(
-            self.host.evaluate(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, kind)
+            self.worker.evaluate(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, kind)
         )
 
     def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
-        """See ``Fleet``."""
+        """See ``WorkerGroup``."""
         return EvalResults.from_parts(
-            self.host.scores(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, outputs, kind)
+            self.worker.scores(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, outputs, kind)
         )
 
     def find_fault(self, audit: Audit, x_P: Tensor) -> str:
-        """See ``RunFleet``."""
-        return find_fault(self.host, audit, x_P)
+        """See ``RunWorkerGroup``."""
+        return find_fault(self.worker, audit, x_P)
 
     @property
     def has_gpu(self) -> bool:
         """Whether ``on_gpu`` may be called."""
-        return self.host.device.type != "cpu"
+        return self.worker.device.type != "cpu"
 
     def on_gpu(self, *arguments: Any) -> Any:
-        """Do some of the server's work on a host's GPU; see ``_exchange/channel/at_server/server_training.py``."""
-        return work_on(self.host, *arguments)
+        """Do some of the server's work on a worker's GPU; see ``_exchange/channel/at_server/server_training.py``."""
+        return work_on(self.worker, *arguments)
 
-    def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
-        """Switch to the form that trains the plan's first block fastest; return the seconds of each."""
-        seconds = {form: self.host.time_form(form, plan) for form in forms}
-        self.host.set_form(min(seconds, key=seconds.__getitem__))
+    def choose_backend(self, backends: Sequence[str], plan: RoundPlan) -> dict[str, float]:
+        """Switch to the backend that trains the plan's first block fastest; return the seconds of each."""
+        seconds = {backend: self.worker.time_backend(backend, plan) for backend in backends}
+        self.worker.set_backend(min(seconds, key=seconds.__getitem__))
         return seconds
 
     def save_rows(self, folder: Path) -> int:
-        """See ``RunFleet``."""
-        return checkpoint.save_rows(self.host.rows, folder / "rows-0.safetensors")
+        """See ``RunWorkerGroup``."""
+        return checkpoint.save_rows(self.worker.rows, folder / "rows-0.safetensors")
 
     def load_rows(self, files: list[Path]) -> None:
-        """See ``RunFleet``."""
-        checkpoint.load_rows(self.host.rows, files, self.setup.shards.number)
+        """See ``RunWorkerGroup``."""
+        checkpoint.load_rows(self.worker.rows, files, self.setup.shards.number)
 
     def close(self) -> None:
-        """See ``RunFleet``. The host lives in this process; the server's state and the stacks leave its GPU."""
+        """See ``RunWorkerGroup``. The worker lives in this process; the server's state and the stacks leave its GPU."""
         with contextlib.suppress(RuntimeError):  # a GPU that has failed must not hide the run's own error
-            self.host.server.clear()
+            self.worker.server.clear()
         if self.has_gpu:
-            self.host.release()
+            self.worker.release()
             gpu_memory.empty_cache(collect=False)
 
 

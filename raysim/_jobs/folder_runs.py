@@ -12,7 +12,7 @@ from raysim._coordinator import call_context, launch
 from raysim._coordinator.listeners.events import EventLog, Listeners
 from raysim._coordinator.listeners.logger_listener import Loggers, configuration, learning_curve
 from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder import crashed_runs, writer
 from raysim._core.common.equality import same
 from raysim._core.files import file_paths
@@ -136,7 +136,7 @@ def _train(
     with use_fingerprints(() if is_back else given), Listeners() as listeners:
         listeners.add(RunProgress(simulation.rounds, False))  # for its warnings
         telemetry = call_context.driver and Telemetry(name_of(place, simulation.name))
-        outcome = conduct(simulation, place, has_begun, EventLog(watch), telemetry)
+        outcome = drive_run(simulation, place, has_begun, EventLog(watch), telemetry)
         result = launch.make_result(simulation, place, outcome)
         listeners.on_result(result)
     if result.status == "stopped":

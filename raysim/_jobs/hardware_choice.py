@@ -39,7 +39,7 @@ from raysim._experiment.simulation import Simulation
 from raysim._jobs import local_capacity
 from raysim._jobs.event_reporting import notify
 from raysim._jobs.hardware_description import AS_PLACED, Hardware, on_workers
-from raysim._jobs.local_capacity import Kind, Room, can_leave, find_kinds, measure_each, measure_room
+from raysim._jobs.local_capacity import Capacity, Kind, can_leave, find_kinds, measure_capacity, measure_each
 from raysim._jobs.runner import PoolRunner
 from raysim._report.units import count_text
 from raysim.data import Arrays
@@ -129,13 +129,13 @@ class ManyRuns:
         return len(self.all_stacks) > 1 and all(map(can_leave, self.experiments))
 
     @functools.cached_property
-    def room(self) -> Room:
+    def capacity(self) -> Capacity:
         """Its work and its room on this machine. The program must not notice that they are measured."""
         most = min(self.limit, usable_cores())
         if self.may_leave:
             with contextlib.suppress(Exception), leave_no_trace(self._save_variables()):
-                return measure_room(self.all_stacks, most, self.reused)
-        return Room()
+                return measure_capacity(self.all_stacks, most, self.reused)
+        return Capacity()
 
     @functools.cached_property
     def local_processes(self) -> int:
@@ -143,7 +143,7 @@ class ManyRuns:
         with contextlib.suppress(Exception):  # from the program's objects
             # Code that acts outside its variables first shows in this process whether it changes them too.
             if self.may_leave and not self._save_variables().lasting:
-                return self.room.processes if self.room.seconds > local_capacity.WORTH else 0
+                return self.capacity.processes if self.capacity.seconds > local_capacity.WORTH else 0
         return 0
 
     def _save_variables(self) -> SavedVariables:
@@ -401,7 +401,7 @@ def _with_limit(job: ManyRuns, hardware: Hardware) -> Hardware:
     if place.actors and job.route != "tune" and (is_crowded or unreserved_placement.inherited_group()):
         return hardware
     if job.route != "tune":
-        placement_groups.require_room(place, bundles)
+        placement_groups.require_capacity(place, bundles)
     most = max(1, int(min(hardware.most or job.limit, room)))
     if is_cluster or most > 1:
         total = {kind: most * sum(bundle.get(kind, 0) for bundle in bundles) for kind in bundles[0]}
@@ -413,11 +413,13 @@ def _with_limit(job: ManyRuns, hardware: Hardware) -> Hardware:
 # ---- the work ----------------------------------------------------------------------------------------------------
 
 
-def _estimate_work(ready: Prepared, kind: Kind) -> _Work:
-    sim = ready.simulation
-    rows = kind.stacked * ready.cohort
-    times = estimate_round(ready.network, ready.setup.dataset, ready.shards, sim.local, rows, sim.execution)
-    chooses_gpu = ready.device == "cuda" or bool(ready.unused)
+def _estimate_work(prepared: Prepared, kind: Kind) -> _Work:
+    sim = prepared.simulation
+    rows = kind.stacked * prepared.cohort
+    times = estimate_round(
+        prepared.network, prepared.setup.dataset, prepared.shards, sim.local, rows, sim.execution
+    )
+    chooses_gpu = prepared.device == "cuda" or bool(prepared.unused)
     needs_gpu = written_for_gpu(sim) or (chooses_gpu and any(config.own_parts(sim)))
     return _Work(kind.rounds, times, chooses_gpu, needs_gpu)
 
@@ -444,20 +446,22 @@ def _examine(kinds: list[Kind], seeds: int) -> _Fit:
     return min(fits, key=lambda fit: (not fit.obstacle, fit.processes), default=_Fit())
 
 
-def _examine_kind(ready: Prepared, kind: Kind, seeds: int) -> _Fit:
+def _examine_kind(prepared: Prepared, kind: Kind, seeds: int) -> _Fit:
     """A process needs the memory to hold the data, and to train the whole round of each of its stacks at once."""
-    sim = ready.simulation
-    parts = ready.setup.module, ready.network, ready.setup.dataset, ready.shards
+    sim = prepared.simulation
+    parts = prepared.setup.module, prepared.network, prepared.setup.dataset, prepared.shards
     obstacle = (
-        "" if ready.device == "cuda" else find_obstacle(sim, *parts, written_for_gpu(sim), find_rule_obstacle)
+        ""
+        if prepared.device == "cuda"
+        else find_obstacle(sim, *parts, written_for_gpu(sim), find_rule_obstacle)
     )
-    if obstacle or ready.network.facts.uncalled:  # only the user's function knows what it needs
+    if obstacle or prepared.network.facts.uncalled:  # only the user's function knows what it needs
         return _Fit(obstacle)
-    sizes = ready.sizes
-    rows = kind.stacked * ready.cohort
+    sizes = prepared.sizes
+    rows = kind.stacked * prepared.cohort
     # Four bytes each, for the output, what its layer saves, and its gradient.
-    activations = 12 * ready.network.activations() * max(rows * ready.batch, MEASURED)
-    kept = kind.stacked * ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
+    activations = 12 * prepared.network.activations() * max(rows * prepared.batch, MEASURED)
+    kept = kind.stacked * prepared.shards.number * (sizes.kept_client + sizes.maybe_kept)
     needed = 2 * sizes.data + (sizes.frozen + rows * sizes.training_client + activations + kept) / ROOM
     free = gpu_memory.available()[0] + gpu_memory.CONTEXT  # this process will make room
     return _Fit(processes=int(free / (gpu_memory.CONTEXT + seeds * needed)))

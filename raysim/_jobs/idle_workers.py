@@ -37,18 +37,18 @@ def advise_on_width(searches: Iterable[Width | None], job: ManyRuns, hardware: H
     widths = [width for width in searches if width]
     if not widths or not hardware.most:  # then it is too short for workers, or cannot have any
         return
-    room = min(_count_room(job, hardware), job.concurrent or math.inf)
+    capacity = min(_count_capacity(job, hardware), job.concurrent or math.inf)
     busy = sum(width.at_once * width.seeds for width in widths)
-    fitting = room / sum(width.seeds for width in widths)
+    fitting = capacity / sum(width.seeds for width in widths)
     at_once = int(min(fitting, WIDEST, *(width.trials / MIN_STAGES for width in widths)))
-    if 2 * busy < room and at_once > widths[0].at_once:
+    if 2 * busy < capacity and at_once > widths[0].at_once:
         yield (
             f"Tuning trains about {busy} runs at once, which leaves most of the hardware idle. To end sooner, set "
             f"{widths[0].block}.at_once={at_once}. That changes which values are tried."
         )
 
 
-def _count_room(job: ManyRuns, hardware: Hardware) -> float:
+def _count_capacity(job: ManyRuns, hardware: Hardware) -> float:
     """Return the workers that the job could have if it had more runs."""
     if hardware.most < job.runs or hardware.device == "cuda":
         return hardware.most

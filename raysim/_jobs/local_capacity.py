@@ -81,26 +81,26 @@ def measure_each(kinds: list[Kind], measure: Callable[[Prepared, Kind], T]) -> l
     return results
 
 
-class Room(NamedTuple):
+class Capacity(NamedTuple):
     """The estimated seconds of a job on one core, and the processes that fit into memory; 0 unless two do."""
 
     seconds: float = 0.0
     processes: int = 0
 
 
-def measure_room(stacks: Stacks, most: int, reused: int) -> Room:
+def measure_capacity(stacks: Stacks, most: int, reused: int) -> Capacity:
     """Return the room for up to ``most`` processes, each of which keeps ``reused`` experiments."""
-    costs = measure_each(find_kinds(stacks), lambda ready, kind: _estimate_cost(ready, kind, reused))
+    costs = measure_each(find_kinds(stacks), lambda prepared, kind: _estimate_cost(prepared, kind, reused))
     if not costs:
-        return Room()
+        return Capacity()
     allocator.give_back()
     number = int(min(most, MEMORY_SHARE * memory_estimate.physical() / max(size for _, size in costs)))
-    return Room(sum(seconds for seconds, _ in costs), number if number > 1 else 0)
+    return Capacity(sum(seconds for seconds, _ in costs), number if number > 1 else 0)
 
 
 def can_leave(sim: Simulation) -> bool:
     """Return whether an experiment may train on a worker. For a program's own parts, ``Guard`` decides."""
-    if sim.execution.form == "fastest":  # timings would choose another form on a busy machine
+    if sim.execution.form == "fastest":  # timings would choose another backend on a busy machine
         return False
     if not (import_paths.is_command() and any(config.own_parts(sim))):
         return True
@@ -113,15 +113,15 @@ def can_leave(sim: Simulation) -> bool:
     return True
 
 
-def _estimate_cost(ready: Prepared, kind: Kind, reused: int) -> tuple[float, float]:
+def _estimate_cost(prepared: Prepared, kind: Kind, reused: int) -> tuple[float, float]:
     """Return the seconds of all stacks of a kind on one core, and the bytes of a process that trains one."""
-    local = ready.simulation.local
-    sizes_N = ready.shards.sizes_N
+    local = prepared.simulation.local
+    sizes_N = prepared.shards.sizes_N
     batch_N = np.minimum(sizes_N, local.examples_per_step or sizes_N)
-    flops = training_flops(ready.network, ready.setup.dataset)
-    step_N = batch_N * (flops / CORE_FLOPS) + STEP * (ready.form in ("loop", "own"))
-    seconds = ROUND + ready.cohort * float((local.steps_of(sizes_N) * step_N).mean())
-    kept = ready.shards.number * (ready.sizes.kept_client + ready.sizes.maybe_kept)
-    copies = 0 if can_share([ready.setup.dataset.x_train] * reused) else reused  # besides the one in use
-    further = min((kind.stacked - 1) * kept, memory_estimate.STACKED) + copies * ready.sizes.data
-    return kind.rounds * kind.stacked * seconds, sum(footprint(ready, 0)) - LIBRARIES + further
+    flops = training_flops(prepared.network, prepared.setup.dataset)
+    step_N = batch_N * (flops / CORE_FLOPS) + STEP * (prepared.backend in ("loop", "own"))
+    seconds = ROUND + prepared.cohort * float((local.steps_of(sizes_N) * step_N).mean())
+    kept = prepared.shards.number * (prepared.sizes.kept_client + prepared.sizes.maybe_kept)
+    copies = 0 if can_share([prepared.setup.dataset.x_train] * reused) else reused  # besides the one in use
+    further = min((kind.stacked - 1) * kept, memory_estimate.STACKED) + copies * prepared.sizes.data
+    return kind.rounds * kind.stacked * seconds, sum(footprint(prepared, 0)) - LIBRARIES + further

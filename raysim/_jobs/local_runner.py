@@ -64,7 +64,7 @@ class LocalRunner(PoolRunner):
         except MustStay as why:
             self._stay(why)
             return
-        if most := self.hardware.most or self._job.room.processes:
+        if most := self.hardware.most or self._job.capacity.processes:
             notify(f"The runs train in up to {most} processes. The field concurrent sets a lower limit.")
             self.hardware = replace(self.hardware, most=most, is_local=True)
             self.has_workers = True

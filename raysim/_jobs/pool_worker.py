@@ -21,7 +21,7 @@ from raysim._actors.snapshot import exit_handlers, snapshot
 from raysim._actors.transport import wrap_for_ray
 from raysim._clients.hardware import gpu_memory
 from raysim._coordinator import call_context
-from raysim._coordinator.call_context import Answer
+from raysim._coordinator.call_context import Reply
 from raysim._coordinator.listeners import heartbeat
 from raysim._coordinator.listeners.events import hear_warnings
 from raysim._coordinator.preparation.preparation_cache import Reuse
@@ -56,7 +56,7 @@ class Worker:
         """Return where the user finds this process."""
         return f"process {os.getpid()} on {socket.gethostname()}"
 
-    def call(self, pickled: bytes) -> Answer:
+    def call(self, pickled: bytes) -> Reply:
         """Make a call. Only the loss of another process is raised, so that the call is repeated."""
         local_ray.shield_only_this_process()
         with (
@@ -69,11 +69,11 @@ class Worker:
             try:
                 with snapshot.run_in_job():
                     function: Callable[[], Any] = ray.cloudpickle.loads(pickled)
-                    answer = Answer(call_context.call_and_collect(function))
+                    answer = Reply(call_context.call_and_collect(function))
             except (RayError, HostLost):
                 raise
             except (Exception, KeyboardInterrupt) as error:
-                answer = Answer(error=_portable(error))
+                answer = Reply(error=_portable(error))
         exit_handlers.flush_files()
         return replace(answer, warnings=(*records_of(caught), *snapshot.cautions()))
 

@@ -26,7 +26,7 @@ from raysim._actors.cluster import placement_groups, ray_internals, reservations
 from raysim._actors.cluster.driver_node import DriverNode
 from raysim._actors.cluster.survey import SEEING
 from raysim._actors.snapshot import exit_handlers, snapshot
-from raysim._coordinator.call_context import Answer
+from raysim._coordinator.call_context import Reply
 from raysim._coordinator.listeners import heartbeat
 from raysim._core.files.file_systems import reason
 from raysim._core.machine import portable_kernels
@@ -155,7 +155,7 @@ class RayPool(Pool[_Slot]):
         self._on_message(slot, message)
         # After an error, CUDA may refuse all further work, and client actors may be amid a round.
         if (
-            isinstance(message, Answer)
+            isinstance(message, Reply)
             and message.error
             and (self._placement.actors or "GPU" in self._bundles[0])
         ):

@@ -134,7 +134,7 @@ class PoolRunner(Runner):
         self._is_stopping = False
         self._error: BaseException | None = None
         self._loop = greenlet.getcurrent()
-        self._ready: deque[greenlet.greenlet] = deque()
+        self._prepared: deque[greenlet.greenlet] = deque()
         self._batches: list[_Batch] = []
         self._awaited: dict[threading.Event, Future[None]] = {}
 
@@ -173,14 +173,14 @@ class PoolRunner(Runner):
         settings = warnings.filters, warnings.showwarning  # these are global, but each search has its own
         current = greenlet.getcurrent()
         if current is not self._loop:
-            future.add_done_callback(lambda _: self._ready.append(current))
+            future.add_done_callback(lambda _: self._prepared.append(current))
             self._loop.switch()
         while self._pool and not future.done():
             try:
                 self._resume_searches(self._pool)
                 warnings.filters, warnings.showwarning = settings
                 if not future.done():
-                    self._pool.advance(0.0 if self._ready else POLL_SECONDS)
+                    self._pool.advance(0.0 if self._prepared else POLL_SECONDS)
             except BaseException as error:  # the pool has given up, or Ctrl-C was pressed again
                 if self._error:
                     raise
@@ -195,9 +195,9 @@ class PoolRunner(Runner):
         while pool.now() < until:
             for event in [each for each in self._awaited if each.is_set() or self._is_stopping]:
                 self._awaited.pop(event).set_result(None)
-            if not self._ready:
+            if not self._prepared:
                 return
-            self._ready.popleft().switch()
+            self._prepared.popleft().switch()
 
     def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
         """See ``Runner``."""
@@ -251,7 +251,7 @@ class PoolRunner(Runner):
         for _ in range(min(len(batch.left), self.hardware.most + LOOKAHEAD)):
             coroutine = greenlet.greenlet(work, self._loop)
             coroutine.gr_context = batch.context.copy()
-            self._ready.append(coroutine)
+            self._prepared.append(coroutine)
 
     def _before_item(self) -> None:
         """Here no run is in progress in this process, so a job can change where it trains."""

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
-from raysim._coordinator.invariants.findings import warn_of_broken_laws
+from raysim._coordinator.invariants.findings import warn_of_broken_invariants
 from raysim._coordinator.listeners.events import like_ctrl_c
 from raysim._coordinator.preparation.preparation_cache import Reuse
 from raysim._core.placement import Placement
@@ -61,7 +61,7 @@ def run_searches(searches: Iterable[Search], on_start: Callable[[], None] | None
         chosen = [choose_hardware(work) for work in works]  # any refusal comes before the first run
         if on_start:
             on_start()
-        warn_of_broken_laws(stack[0] for stack in itertools.chain(*due) if stack)
+        warn_of_broken_invariants(stack[0] for stack in itertools.chain(*due) if stack)
         for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
             runner = _create_runner(work, hardware)
             for line in advise_on_width((search.width for search in group), work, hardware):

@@ -13,7 +13,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
-from raysim._coordinator.call_context import Answer, JobStopped
+from raysim._coordinator.call_context import JobStopped, Reply
 from raysim._coordinator.coordinator import RETRIES
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.plugin import ConfigError
@@ -32,7 +32,7 @@ class Call:
     function: Callable[[], Any]
     affinity: Hashable
     name: str
-    future: Future[Answer] = field(default_factory=Future)
+    future: Future[Reply] = field(default_factory=Future)
     lost_on: list[str] = field(default_factory=list)
     memory_kills: int = 0
 
@@ -103,7 +103,7 @@ class Pool(ABC, Generic[P]):
         """Return the time in seconds."""
         return time.monotonic()
 
-    def submit(self, call: Call) -> Future[Answer]:
+    def submit(self, call: Call) -> Future[Reply]:
         """Queue a call."""
         self._unanswered.add(call)
         self._queues.setdefault(call.affinity, deque()).append(call)
@@ -121,7 +121,7 @@ class Pool(ABC, Generic[P]):
         """End all processes and calls now."""
         self._remove(list(self._processes))
         for call in list(self._unanswered):
-            self._resolve(call, Answer(error=JobStopped()))
+            self._resolve(call, Reply(error=JobStopped()))
 
     def advance(self, seconds: float) -> None:
         """Hand out calls, and wait at most so long for answers."""
@@ -165,7 +165,7 @@ class Pool(ABC, Generic[P]):
                 try:
                     process.send(call.function, min(self._limit, len(self._unanswered)))
                 except Exception as error:  # it cannot be pickled
-                    self._resolve(call, Answer(error=error))
+                    self._resolve(call, Reply(error=error))
                     continue
                 process.call = call
                 process.affinity = call.affinity
@@ -187,7 +187,7 @@ class Pool(ABC, Generic[P]):
         self._queues.setdefault(None, deque()).appendleft(call)
         notify(f"A run {why}, and continues from its checkpoint, if it has one: {call.name}.", may_recur=True)
 
-    def _resolve(self, call: Call, answer: Answer) -> None:
+    def _resolve(self, call: Call, answer: Reply) -> None:
         self._unanswered.remove(call)
         call.future.set_result(answer)
 
@@ -208,7 +208,7 @@ class Pool(ABC, Generic[P]):
                     stacklevel=2,
                 )
 
-    def _on_message(self, process: P, message: str | bool | Answer | Callable[[], object]) -> None:
+    def _on_message(self, process: P, message: str | bool | Reply | Callable[[], object]) -> None:
         """A worker sends its name when it is ready, then whether it has ended a round, its output, and answers."""
         call = process.call
         if callable(message):
@@ -219,7 +219,7 @@ class Pool(ABC, Generic[P]):
         elif call and message:
             self._patience = max(self._patience, 3 * (self.now() - process.active_at))
             process.active_at = self.now()
-        if call and isinstance(message, Answer):
+        if call and isinstance(message, Reply):
             process.call = None
             is_drained = process.is_leaving and self._deadline == math.inf
             if is_drained and isinstance(message.error, KeyboardInterrupt):
@@ -246,7 +246,7 @@ class Pool(ABC, Generic[P]):
             if deaths <= RETRIES:
                 self._repeat(call, "lost its process" if process.node in alive else "lost its node")
             else:
-                self._resolve(call, Answer(error=HostLost(f"Its process died {deaths} times: {why}.")))
+                self._resolve(call, Reply(error=HostLost(f"Its process died {deaths} times: {why}.")))
                 if call.memory_kills:  # this run was too large, not the pool
                     self._limit = self._max_workers
         process.restart()

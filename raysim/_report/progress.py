@@ -75,7 +75,7 @@ class RunProgress(Listener):
         elif isinstance(event, (RoundDone, Evaluated)):
             self._measure(event)
         elif self.shown and isinstance(event, Ready):
-            self._print(_ready(event))
+            self._print(_prepared(event))
             for text in event.advice:
                 self._print(text)
         elif self.shown and isinstance(event, Timed):
@@ -184,7 +184,7 @@ def _levels_in_raysim() -> int:
     return sum(1 for _ in takewhile(lambda name: name.startswith(("raysim.", "contextlib")), modules))
 
 
-def _ready(event: Ready) -> str:
+def _prepared(event: Ready) -> str:
     who = count_text(event.clients, "client")
     if event.cohort < event.clients:
         who += f" ({event.cohort:,} a round)"

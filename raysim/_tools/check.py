@@ -1,4 +1,4 @@
-"""``raysim.check``: tries the laws of raysim's own parts on an experiment with the user's."""
+"""``raysim.check``: tries the invariants of raysim's own parts on an experiment with the user's."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from raysim import tuning
-from raysim._coordinator.invariants.findings import Finding, own_parts, try_laws
-from raysim._coordinator.invariants.invariants import LAWS, describe_error
+from raysim._coordinator.invariants.findings import Finding, check_invariants, own_parts
+from raysim._coordinator.invariants.invariants import INVARIANTS, describe_error
 from raysim._coordinator.invariants.small_experiment import Specimen, leave_no_trace, variables_of
 from raysim._core.plugin import ConfigError, shown
 from raysim._experiment.simulation import Simulation
@@ -67,16 +67,20 @@ def check(simulation: Simulation, *, skip: Collection[str] = (), raises: bool = 
         raise ConfigError(
             f"raysim.check needs a Simulation that has your component in it, got {shown(simulation)}."
         )
-    laws = LAWS | {"vectorising": tuning.single_run_check.vectorises}
+    invariants = INVARIANTS | {"vectorising": tuning.single_run_check.vectorises}
     skipped = {skip} if isinstance(skip, str) else set(skip)
-    if unknown := skipped - laws.keys():
+    if unknown := skipped - invariants.keys():
         raise ConfigError(
-            f"raysim.check has no invariant {shown(unknown.pop())} to skip. It has {', '.join(laws)}."
+            f"raysim.check has no invariant {shown(unknown.pop())} to skip. It has {', '.join(invariants)}."
         )
     variables = variables_of([simulation])
     with leave_no_trace(variables):
         specimen = Specimen.with_own_steps(simulation, variables)
-        findings = tuple(try_laws(specimen, {name: law for name, law in laws.items() if name not in skipped}))
+        findings = tuple(
+            check_invariants(
+                specimen, {name: invariant for name, invariant in invariants.items() if name not in skipped}
+            )
+        )
     report = CheckReport(findings, tuple(specimen.warnings))
     if raises and report.obstacle:
         raise ConfigError(

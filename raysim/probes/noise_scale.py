@@ -80,7 +80,7 @@ class NoiseScale(Probe):
 
 def _gradients(cohort: Cohort, x_P: Tensor, batches: int, size: int | None) -> Tensor:
     """Return each client's mean gradient over batches, [C, P], and report the variance of a batch's gradient."""
-    host, size = cohort.host, size or cohort.local.batch_size or _USUAL
+    worker, size = cohort.worker, size or cohort.local.batch_size or _USUAL
     at_CP = cohort.layout.whole(x_P, cohort.state).expand(len(cohort), -1).contiguous()
     mean_CP = at_CP.new_zeros(len(cohort), cohort.P)
     squares_C, key_C = mean_CP.new_zeros(len(cohort), dtype=torch.float64), cohort.key("noise scale")
@@ -88,8 +88,8 @@ def _gradients(cohort: Cohort, x_P: Tensor, batches: int, size: int | None) -> T
     with torch.no_grad():
         for k in range(1, batches + 1):  # Welford's sums, since a difference of squares would cancel
             batch = _draw_batch(cohort, streams.key(key_C, "batch", k), size)
-            _, grad_CP = host.form.gradient(at_CP, host.form.perturbed(at_CP, batch))
-            host.network.without_statistics(grad_CP)
+            _, grad_CP = worker.backend.gradient(at_CP, worker.backend.perturbed(at_CP, batch))
+            worker.network.without_statistics(grad_CP)
             apart_CP = cohort.layout.shared(grad_CP).sub_(mean_CP)
             squares_C += norms(apart_CP).double().square() * ((k - 1) / k)
             mean_CP.add_(apart_CP, alpha=1 / k)
@@ -102,7 +102,7 @@ def _gradients(cohort: Cohort, x_P: Tensor, batches: int, size: int | None) -> T
 
 def _draw_batch(cohort: Cohort, key_C: Tensor, size: int) -> Batch:
     """Return a training batch of independent examples for each client, without ordering all of its examples."""
-    examples, shards = cohort.host.examples, cohort.host.examples.shards
+    examples, shards = cohort.worker.examples, cohort.worker.examples.shards
     start_C1, size_C1 = (
         torch.from_numpy(value_N[cohort.ids_C]).to(key_C.device).unsqueeze(1)
         for value_N in (shards.start_N, shards.sizes_N)
@@ -112,5 +112,5 @@ def _draw_batch(cohort: Cohort, key_C: Tensor, size: int) -> Batch:
     x_CB, y_CB = examples.at(start_C1 + streams.integers(key_C, np.iinfo(np.int64).max, size) % size_C1)
     if examples.augment:
         x_CB = examples.augment(x_CB, streams.key(key_C, "augment"))
-    keyed = cohort.host.network.keyed or cohort.host.network.draws or cohort.local.objective is not None
+    keyed = cohort.worker.network.keyed or cohort.worker.network.draws or cohort.local.objective is not None
     return Batch(x_CB, y_CB, key_C=streams.key(key_C, "step") if keyed else None, normalises=True)

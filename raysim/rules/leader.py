@@ -215,7 +215,7 @@ def train(cohort: Cohort, rule: Leader, leader: Tensor | Table | None, top_P: Te
     if rule.pull_at == "both":
         has_met = cohort.round % rule.global_every == 0
         pull_to_leaders(cohort, rule, leader, top_P if has_met else None)
-        steps = max(1.0, float(cohort.local.steps_of(cohort.host.examples.shards.sizes_N).mean()))
+        steps = max(1.0, float(cohort.local.steps_of(cohort.worker.examples.shards.sizes_N).mean()))
         pull, global_pull = pull / steps, global_pull / (steps * rule.global_every)
     return cohort.train(x_CP, pull=combine_pulls([(global_pull, top_P), (pull, near)]), inplace=True)
 

@@ -19,7 +19,7 @@ from raysim._actors import actor_pool
 from raysim._actors.client_actor import ClientActor
 from raysim._actors.cluster import placement_groups
 from raysim._actors.node_link import NodeLink
-from raysim._actors.ray_worker_group import RayFleet
+from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._core.placement import Placement
 
 HEAD = "head"
@@ -94,7 +94,7 @@ class Cluster:
         patch.setattr(placement_groups, "patience", lambda _: 1.0)
         patch.setattr(placement_groups, "inline_bytes", lambda: INLINE)
         patch.setattr(actor_pool, "start", lambda _, __, i: Handle(self, self.places[i]))
-        patch.setattr(RayFleet, "start", lambda setup, *_: self.fleet(setup))
+        patch.setattr(RayWorkerGroup, "start", lambda setup, *_: self.fleet(setup))
 
     @property
     def placement(self):
@@ -102,7 +102,7 @@ class Cluster:
 
     def fleet(self, setup):
         reserved = SimpleNamespace(actors=(), again=False, release=lambda: None)
-        return RayFleet(setup, actor_pool.ActorPool(setup, self.placement, print, reserved))
+        return RayWorkerGroup(setup, actor_pool.ActorPool(setup, self.placement, print, reserved))
 
     def send(self, link, tensors, rank):
         names, tensors = [HEAD, *dict.fromkeys(self.places)], list(tensors)

@@ -12,7 +12,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._actors.cluster import placement_groups
-from raysim._actors.ray_worker_group import RayFleet
+from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._clients.hardware.threads import _job_pool
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
@@ -87,7 +87,7 @@ def gossiping(rule=GOSSIP, **changes):
 @pytest.fixture
 def summed(monkeypatch):
     """The rounds, from 1, whose sums the actors have sent."""
-    exchange = RayFleet.exchange
+    exchange = RayWorkerGroup.exchange
     rounds = []
 
     def watched(self, request):
@@ -97,7 +97,7 @@ def summed(monkeypatch):
             rounds.append(request.plan.round + 1)
         return answers
 
-    monkeypatch.setattr(RayFleet, "exchange", watched)
+    monkeypatch.setattr(RayWorkerGroup, "exchange", watched)
     return rounds
 
 
@@ -145,7 +145,7 @@ def test_a_mean_is_fetched_for_a_checkpoint_of_any_round(tmp_path, monkeypatch, 
 
 
 def test_a_mean_that_is_lost_with_its_actor_is_computed_again(tmp_path, monkeypatch, on_two):
-    exchange = RayFleet.exchange
+    exchange = RayWorkerGroup.exchange
     killer = Killer()
 
     def killing(self, request):
@@ -153,7 +153,7 @@ def test_a_mean_that_is_lost_with_its_actor_is_computed_again(tmp_path, monkeypa
             killer.kill(self.actors[1])
         return exchange(self, request)
 
-    monkeypatch.setattr(RayFleet, "exchange", killing)
+    monkeypatch.setattr(RayWorkerGroup, "exchange", killing)
     sim = gossiping(checkpoint_every=1)
     assert same(sim.run(None), on_two(sim, tmp_path / "run"))
     assert killer.killed
@@ -188,14 +188,14 @@ class Killer:
 def test_an_actor_killed_in_a_round_does_not_change_results(
     tmp_path, monkeypatch, on_two, checkpoints, changes
 ):
-    exchange, killer, log = RayFleet.exchange, Killer(), EventLog()
+    exchange, killer, log = RayWorkerGroup.exchange, Killer(), EventLog()
 
     def killing(self, what):
         if what.plan.round == 3:
             killer.kill(self.actors[1])
         return exchange(self, what)
 
-    monkeypatch.setattr(RayFleet, "exchange", killing)
+    monkeypatch.setattr(RayWorkerGroup, "exchange", killing)
     sim = digits(rounds=5, checkpoint_every=checkpoints, **changes)
     assert same(sim.run(None), on_two(sim, tmp_path / "run", log=log))
     assert killer.killed
@@ -212,7 +212,7 @@ def test_an_actor_killed_between_rounds_does_not_change_results(tmp_path, monkey
     def killing(self, clients):
         finish(self, clients)
         if self.server.round == 2:
-            killer.kill(self.fleet.actors[0])
+            killer.kill(self.worker_group.actors[0])
 
     monkeypatch.setattr(Coordinator, "finish_round", killing)
     assert same(expected, on_two(sim, tmp_path / "run"))
@@ -231,7 +231,7 @@ def test_an_actor_killed_between_training_and_mixing_does_not_change_results(tmp
         if server.round == 2 and not killer.killed:
             begin(clients, server)
             clients.run(adapt)
-            killer.kill(clients.fleet.actors[1])
+            killer.kill(clients.worker_group.actors[1])
         return whole_round(rule, clients, server)
 
     monkeypatch.setattr(rs.rules.Gossip, "round", killing)

@@ -15,7 +15,7 @@ from raysim._clients.round_plan import plan_round
 from raysim._clients.rows import gossip_mixing
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder import writer
 from raysim._exchange.channel import exchange
 from raysim._experiment.storage import checkpoint
@@ -98,7 +98,7 @@ def traffic(sim, cluster):
             counted[event.round] = cluster.links.copy()
 
     sim = sim.replaced(placement=cluster.placement, rounds=5, evaluate_every=100)
-    conduct(sim, None, log=EventLog(mark))
+    drive_run(sim, None, log=EventLog(mark))
     cluster.links = counted[4] - counted[2]
     return lambda size: size / MODEL / 2
 

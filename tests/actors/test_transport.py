@@ -15,11 +15,11 @@ import torch
 
 import raysim as rs
 from raysim._actors import transport
-from raysim._actors.ray_worker_group import RayFleet
+from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._actors.transport import Address, Line, LineListener, pickle_value, wrap_for_ray
 from raysim._clients.broadcast_table import LazyTable, Table
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._exchange.channel.exchange import Exchange
 from tests.coordinator.client_actors import conducted, on
 from tests.experiment.config.own import as_new_process, project
@@ -61,21 +61,21 @@ def line(listener):
 def test_answers_and_errors(line):
     for _ in range(3):
         line.call(b"say yes")
-        assert line.answer(5) == "yes"
+        assert line.reply(5) == "yes"
         line.call(b"fail here")
         with pytest.raises(ValueError, match="here"):
-            line.answer(5)
+            line.reply(5)
         line.call(b"odd one")
         with pytest.raises(RuntimeError, match="Unpicklable: one"):
-            line.answer(5)
+            line.reply(5)
 
 
 def test_a_late_answer_is_dropped(line):
     line.call(b"sleep 0.3")
     with pytest.raises(TimeoutError):
-        line.answer(0.05)
+        line.reply(0.05)
     line.call(b"say new")
-    assert line.answer(5) == "new"
+    assert line.reply(5) == "new"
 
 
 def test_only_one_caller_with_the_key_is_answered(listener):
@@ -167,7 +167,7 @@ def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray
 @pytest.mark.usefixtures("ray_session")
 def test_a_frozen_actor_is_given_up_after_the_timeout(monkeypatch):
     """It neither answers nor dies."""
-    stopped, exchange = [], RayFleet.exchange
+    stopped, exchange = [], RayWorkerGroup.exchange
 
     def freezing(fleet, wanted):
         if wanted.plan.round == 1 and not stopped:
@@ -177,10 +177,10 @@ def test_a_frozen_actor_is_given_up_after_the_timeout(monkeypatch):
             os.kill(stopped[0], signal.SIGSTOP)
         return exchange(fleet, wanted)
 
-    monkeypatch.setattr(RayFleet, "exchange", freezing)
+    monkeypatch.setattr(RayWorkerGroup, "exchange", freezing)
     try:
         with pytest.raises(RuntimeError, match="did not answer within 2 s"):
-            conduct(digits(placement=on(1), rounds=3))
+            drive_run(digits(placement=on(1), rounds=3))
     finally:
         kill(stopped[0], signal.SIGCONT)  # Ray may have killed it by now
 

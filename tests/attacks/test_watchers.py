@@ -160,7 +160,7 @@ def test_observing_clients_does_not_change_their_memory(name):
     for a, b in zip(expected, told, strict=True):
         honest = [i for i, client in enumerate(a.ids) if client not in hostile]
         np.testing.assert_array_equal(a.rows[honest], b.rows[honest])
-        left, right = (h.clients.fleet.fetch("optimizer.velocity", a.ids) for h in (a, b))
+        left, right = (h.clients.worker_group.fetch("optimizer.velocity", a.ids) for h in (a, b))
         assert torch.equal(left, right)
         assert left.abs().sum(1).min() > 0
         metrics = [h.clients.measured() for h in (a, b)]
@@ -179,6 +179,6 @@ def test_observing_clients_does_not_change_control_variates(name):
         rows = "uplink.corrected_update.{}.1.memory".format
         honest = np.array([i for i in a.ids if i not in hostile])
         for kept, ids in (("control", honest), (rows(0), honest), (rows(1), honest)):
-            left, right = (h.clients.fleet.fetch(kept, ids) for h in (a, b))
+            left, right = (h.clients.worker_group.fetch(kept, ids) for h in (a, b))
             assert torch.equal(left, right)
             assert left.abs().sum() > 0

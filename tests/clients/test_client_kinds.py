@@ -13,7 +13,7 @@ import raysim as rs
 from raysim._clients.neural_network.running_statistics import row_of
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.client_kinds import Assign, Kind, ModelWithKinds
 from raysim.parts import Rule
 from tests.support import invariants
@@ -73,7 +73,7 @@ def experiment(**changes):
 
 def finished(sim):
     ready = prepare(sim)
-    run = Coordinator(ready, LocalFleet(ready.setup))
+    run = Coordinator(ready, LocalWorkerGroup(ready.setup))
     run.begin()
     run.run()
     return run
@@ -125,7 +125,7 @@ class MeanOfModels(Rule):
 @pytest.mark.filterwarnings("ignore:The running statistics of batch normalisation are averaged")
 def test_each_weight_is_the_mean_over_its_holders(changes):
     run = finished(experiment(**changes))
-    torch.testing.assert_close(run.server.x_P, plain_loop(run.ready), atol=1e-5, rtol=0)
+    torch.testing.assert_close(run.server.x_P, plain_loop(run.prepared), atol=1e-5, rtol=0)
 
 
 @pytest.mark.parametrize(
@@ -181,10 +181,10 @@ def test_compressors_see_each_kind_as_a_whole_model():
 )
 def test_clients_keep_rows_of_their_own_length_and_the_server_their_mean(rule, name):
     run = finished(experiment(rule=rule, cohort=4, rounds=6))
-    total_P = torch.zeros(run.ready.P)
-    holders_P = torch.zeros(run.ready.P)
-    for number, kind in enumerate(run.ready.kinds):
-        store = run.fleet.host.of_kind(number).rows
+    total_P = torch.zeros(run.prepared.P)
+    holders_P = torch.zeros(run.prepared.P)
+    for number, kind in enumerate(run.prepared.kinds):
+        store = run.worker_group.worker.of_kind(number).rows
         assert len(store.tensors[name]) == 2
         assert store.widths == {name: 9 * HIDDEN[number] + 3}
         total_P[kind.columns_K] += store.pick(name, np.flatnonzero(number == KIND_N)).sum(0)

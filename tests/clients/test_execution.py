@@ -9,12 +9,12 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends import Form, compiled
+from raysim._clients.backends import Backend, compiled
 from raysim._clients.backends.block_size import choose_block
 from raysim._clients.round_plan import plan_round
-from raysim._clients.worker import Host, Setup
+from raysim._clients.worker import ClientWorker, Setup
 from raysim._coordinator.run_driver import coordinator_of
-from raysim._exchange.channel.block_reply import answer
+from raysim._exchange.channel.block_reply import reply
 from raysim._exchange.channel.exchange import Exchange
 from tests.support.experiments import arrays, digits, same
 
@@ -84,12 +84,12 @@ def test_auto_stacks_only_several_small_clients(width, batch, clients, norm, for
     )
     local, partition = rs.Local(MOMENTUM, steps=2, batch_size=batch), rs.partitions.IID(clients)
     sim = digits(model=rs.models.Custom(net), local=local, partition=partition, cohort=None)
-    assert coordinator_of(sim.replaced(execution=rs.Execution())).ready.form == form
+    assert coordinator_of(sim.replaced(execution=rs.Execution())).prepared.backend == form
 
 
 def test_fastest_is_one_of_the_forms(tmp_path, monkeypatch):
     monkeypatch.setattr(
-        Host, "time_form", lambda self, form, plan: {"loop": 2.0, "stacked": 1.0}.get(form, 3.0)
+        ClientWorker, "time_backend", lambda self, form, plan: {"loop": 2.0, "stacked": 1.0}.get(form, 3.0)
     )
     digits(rounds=1, execution=rs.Execution(form="fastest")).run(tmp_path / "run")
     assert form_of(tmp_path / "run") == "stacked"
@@ -101,9 +101,9 @@ def test_timing_a_form_does_not_change_the_run():
         warnings.simplefilter("ignore")
         coordinator = coordinator_of(sim)
     for form in ("loop", "stacked", "inplace"):
-        seconds = coordinator.fleet.host.time_form(form, coordinator.ready.plan(0))
+        seconds = coordinator.worker_group.worker.time_backend(form, coordinator.prepared.plan(0))
         assert 0 < seconds < 60
-    coordinator.fleet.host.set_form("inplace")
+    coordinator.worker_group.worker.set_backend("inplace")
     outcome = coordinator.run()
     assert torch.equal(outcome.server.x_P, sim.run(None).x_P)
 
@@ -135,7 +135,7 @@ def test_inplace_is_refused_for_convolutions():
 @pytest.mark.parametrize("kept", [False, True])
 def test_training_continues_with_smaller_stacks_when_memory_runs_out(monkeypatch, kept):
     """Training fails for more than two rows at once: the run goes on in stacks that fit, and says so."""
-    real = Form.train
+    real = Backend.train
 
     def train(self, training):
         if len(training.x_CP) > 2:
@@ -146,7 +146,7 @@ def test_training_continues_with_smaller_stacks_when_memory_runs_out(monkeypatch
         local=rs.Local(MOMENTUM, epochs=1, batch_size=8, keep_state=kept), execution=rs.Execution(block=6)
     )
     expected = sim.run(None)
-    monkeypatch.setattr(Form, "train", train)
+    monkeypatch.setattr(Backend, "train", train)
     with pytest.warns(UserWarning, match=r"Out of memory .* clients"):
         result = sim.run(None)
     torch.testing.assert_close(result.x_P, expected.x_P, rtol=1e-4, atol=1e-5)
@@ -189,7 +189,7 @@ def test_an_update_is_what_training_changed(form, optimizer, steps):
     )
     dataset, shards = sim.load()
     module = sim.initial_model(dataset)
-    host = Host(Setup(dataset, shards, module, sim.local, sim.seed, form))
+    host = ClientWorker(Setup(dataset, shards, module, sim.local, sim.seed, form))
     start_P = host.network.initial()
 
     def both(cohort, x_P):
@@ -201,7 +201,7 @@ def test_an_update_is_what_training_changed(form, optimizer, steps):
         return trained - x_P, changed
 
     plan = plan_round(sim.local, shards, np.arange(30), 0, 5)
-    rows = answer(host, Exchange(both, (start_P,), plan, "rows")).rows
+    rows = reply(host, Exchange(both, (start_P,), plan, "rows")).rows
     assert len(rows) == 6
     for expected, got in rows:
         torch.testing.assert_close(got, expected, atol=1e-6, rtol=1e-5)

@@ -49,6 +49,6 @@ def test_float32_is_not_affected():
 
 
 def test_forms_by_hand_refuse_it():
-    assert prepare(digits(execution=rs.Execution(precision="bfloat16"))).form == "stacked"
+    assert prepare(digits(execution=rs.Execution(precision="bfloat16"))).backend == "stacked"
     with refused(r"'fused' .*float32"):
         rs.Execution(form="fused", precision="bfloat16")

@@ -138,7 +138,7 @@ def played(form, optimizer, kind, **local):
     )
     coordinator = coordinator_of(sim)
     server = coordinator.server
-    clients = coordinator.clients(plan=coordinator.ready.plan(0))
+    clients = coordinator.clients(plan=coordinator.prepared.plan(0))
     x_CP = clients.rows(trained, server.x_P, kind)
     return sim, server.x_P, clients.ids, x_CP, clients.reports["train_loss"]
 

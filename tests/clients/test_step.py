@@ -7,7 +7,7 @@ import torch
 
 import raysim as rs
 from raysim._clients import cohort
-from raysim._clients.backends import FORMS, local_step as step_module
+from raysim._clients.backends import BACKENDS, local_step as step_module
 from raysim._clients.training.local_training import LocalStep
 from raysim.parts import Rule
 from tests.support.experiments import digits
@@ -58,7 +58,7 @@ def trained(form, training, lr):
 
 
 @pytest.mark.parametrize("training", TRAININGS)
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_every_form_takes_the_common_path(form, training, monkeypatch):
     right = trained(form if form == "private" else "loop", training, 0.1)
     add_field(monkeypatch)

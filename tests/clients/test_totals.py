@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim._clients.cohort import Cohort
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.prepare import prepare
 from raysim.rules.alignment import full_gradient
 from raysim.rules.averaging import local_update
@@ -19,7 +19,7 @@ RAGGED = rs.partitions.Dirichlet(clients=9, alpha=0.3)
 def cohort(**changes):
     """All clients of an experiment as one block."""
     ready = prepare(digits(partition=RAGGED, cohort=None, execution=rs.Execution(block=9), **changes))
-    return Cohort(Host(ready.setup), ready.plan(0), 0, 9), ready.network.initial()
+    return Cohort(ClientWorker(ready.setup), ready.plan(0), 0, 9), ready.network.initial()
 
 
 @pytest.mark.parametrize("batch", [None, 4])

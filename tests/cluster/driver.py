@@ -33,12 +33,12 @@ class NodeDies(rs.rules.Averaging):
     def round(self, clients, server):
         mark = Path(os.environ.get("RAYSIM_TEST_MARK", "/"))
         if server.round == 1 and not mark.exists():
-            raylets = nodes_of(clients.fleet)
+            raylets = nodes_of(clients.worker_group)
             mark.write_text(json.dumps(raylets))
             lose(raylets[1])
         after = super().round(clients, server)
         if server.round == 2 and mark.is_file():
-            mark.with_suffix(".after").write_text(json.dumps(nodes_of(clients.fleet)))
+            mark.with_suffix(".after").write_text(json.dumps(nodes_of(clients.worker_group)))
         return after
 
 

@@ -11,7 +11,7 @@ from raysim import tuning
 from raysim._experiment.storage.manifest import FORMAT, trial_digest
 from tests.rules.test_hierarchical import FromTable
 from tests.support.experiments import digits
-from tuning.legacy.runs import EarlierRuns
+from tuning.legacy.runs import LegacyRuns
 from tuning.storage.run_cache import RunCache
 
 r, LR = rs.rules, "local.optimizer.lr"
@@ -102,7 +102,7 @@ def test_a_cache_warns_once_until_it_is_fresh(tmp_path):
 )
 def test_rules_that_moved_the_statistics(rule, no_data):
     with pytest.warns(UserWarning, match=f"{type(rule).__name__} moved"):
-        EarlierRuns("It").warn_if_wrong(experiment(rule=rule, model=rs.models.CNN(norm="batch")))
+        LegacyRuns("It").warn_if_wrong(experiment(rule=rule, model=rs.models.CNN(norm="batch")))
 
 
 @pytest.mark.parametrize(
@@ -120,13 +120,13 @@ def test_rules_that_moved_the_statistics(rule, no_data):
     ids=str,
 )
 def test_others_neither_warn_nor_load_data(changes, no_data):
-    earlier = EarlierRuns("It")
+    earlier = LegacyRuns("It")
     earlier.warn_if_wrong(experiment(**changes))
     assert not earlier.warned
 
 
 def test_a_users_network_is_built_once(monkeypatch):
-    load, loaded, earlier = rs.Simulation.load, [], EarlierRuns("It")
+    load, loaded, earlier = rs.Simulation.load, [], LegacyRuns("It")
     monkeypatch.setattr(rs.Simulation, "load", lambda self: loaded.append(self) or load(self))
     for seed in range(3):
         earlier.warn_if_wrong(experiment(model=rs.models.Custom(plain), seed=seed))
@@ -136,14 +136,14 @@ def test_a_users_network_is_built_once(monkeypatch):
 def test_what_was_wrong_in_single_runs_warns_too(no_data):
     rule = r.AsyncEASGD(alpha=0.1)
     with pytest.warns(UserWarning, match="towards the centre.*--fresh"):
-        EarlierRuns("It").warn_if_wrong(experiment(rule=rule, model=rs.models.Linear()))
+        LegacyRuns("It").warn_if_wrong(experiment(rule=rule, model=rs.models.Linear()))
 
 
 def test_patience_on_reports_and_single_steps_from_a_table_warn(no_data):
     linear, one_step = rs.models.Linear(), rs.Local(rs.optimizers.SGD(0.1), steps=1)
     with pytest.warns(UserWarning, match="used up twice"):
-        EarlierRuns("It").warn_if_wrong(
+        LegacyRuns("It").warn_if_wrong(
             experiment(model=linear, stop=[rs.Stop(patience=3, metric="train_loss")])
         )
     with pytest.warns(UserWarning, match="wrong row of a Table"):
-        EarlierRuns("It").warn_if_wrong(experiment(model=linear, rule=FromTable(True), local=one_step))
+        LegacyRuns("It").warn_if_wrong(experiment(model=linear, rule=FromTable(True), local=one_step))

@@ -47,8 +47,18 @@ CHANGED = {
     "tuning.Sweep: no plan": OLD,
     "raysim.core.clients.Clients.mix: places": OLD,
     "raysim.core.clients.Clients.mix: no name": OLD,
-    "raysim.core.cohort.Cohort: places": INSIDE,
-    "raysim.core.cohort.Cohort: no host": INSIDE,
+    **{
+        f"raysim.{owner}: {change}": INSIDE
+        for owner, argument in {
+            "core.cohort.Cohort": "host",
+            "parts.Cohort": "host",
+            "core.clients.Clients": "fleet",
+            "channel.clients.Clients": "fleet",
+            "parts.Clients": "fleet",
+            "engine.kinds.CheckedNetwork": "form",
+        }.items()
+        for change in ("places", f"no {argument}")
+    },
     "raysim.core.cohort.Table: default of group_N": "the same empty groups, as an array",
     "raysim.core.clients: no BITS": INSIDE,
     "raysim.core.clients: no ROWS_LIMIT": INSIDE,
@@ -178,7 +188,7 @@ def test_the_next_record_holds_what_is_exported_and_returned_and_no_insides():
     record = offered(Path(__file__).parents[2])
     names = {name for listed in record.values() for name in listed}
     assert {"Simulation", "Scaffold", "Cohort", "Sweep", "Evaluated", "normal", "CheckpointError"} <= names
-    assert names.isdisjoint({"Coordinator", "RayFleet", "Stacked", "hostile_ids"})
+    assert names.isdisjoint({"Coordinator", "RayWorkerGroup", "Stacked", "hostile_ids"})
     assert "mean" in record["raysim.parts"]["Clients"]["members"]
     assert list(missing({"names": record})) == []
 

@@ -1,7 +1,7 @@
 """Small runs with client actors, and their reservations."""
 
 import raysim as rs
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 
 KEPT = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05, momentum=0.9), epochs=1, batch_size=8, keep_state=True)
 """Clients keep their momentum, so that actors store rows."""
@@ -14,7 +14,7 @@ def on(actors):
 
 def conducted(sim, place=None, resume=False, log=None, reserved=None):
     """The result of a run whose coordinator is in this process, which is quicker than an actor."""
-    outcome = conduct(sim, place, resume, log, reserved=reserved)
+    outcome = drive_run(sim, place, resume, log, reserved=reserved)
     return rs.Result(sim, outcome.status, outcome.rows, outcome.server.x_P)
 
 

@@ -12,7 +12,7 @@ from raysim._actors import actor_pool
 from raysim._actors.actor_pool import ActorPool
 from raysim._actors.cluster import capacity, placement_groups, reservations as reserving
 from raysim._coordinator.launch import drive
-from raysim._coordinator.worker_group import HostLost, LocalFleet
+from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup
 from raysim._report.events import STOP
 from tests.coordinator.client_actors import reservations
 from tests.coordinator.config_errors import refused
@@ -51,7 +51,7 @@ def test_an_actor_that_cannot_start_is_reported_as_such(ray_session, journeys, w
 
 @pytest.mark.filterwarnings("ignore:Client actor 0 died")
 def test_a_run_whose_hosts_die_repeatedly_says_how_to_continue(tmp_path, monkeypatch):
-    real, rounds = LocalFleet.exchange, []
+    real, rounds = LocalWorkerGroup.exchange, []
 
     def exchange(self, exchange):
         rounds.append(exchange.plan.round)
@@ -59,7 +59,7 @@ def test_a_run_whose_hosts_die_repeatedly_says_how_to_continue(tmp_path, monkeyp
             raise HostLost("Client actor 0 died (Why) and started anew.")
         return real(self, exchange)
 
-    monkeypatch.setattr(LocalFleet, "exchange", exchange)
+    monkeypatch.setattr(LocalWorkerGroup, "exchange", exchange)
     sim = digits(rounds=5, checkpoint_every=2)
     with pytest.raises(HostLost, match=r"round 3\b.*raysim resume "):  # the server saves what it has
         sim.run(tmp_path / "run")

@@ -82,11 +82,11 @@ def test_a_run_with_checkpoints_holds_only_the_vectors_that_it_needs(rule, vecto
 
 def test_the_copies_of_a_network_share_their_initial_parameters():
     run = coordinator_of(experiment())
-    modules = (run.ready.setup.module, run.ready.network.module, run.fleet.host.network.module)
-    before = run.ready.initial()
+    modules = (run.prepared.setup.module, run.prepared.network.module, run.worker_group.worker.network.module)
+    before = run.prepared.initial()
     run.step()
     assert len({tuple(p.data_ptr() for p in module.parameters()) for module in modules}) == 1
-    assert torch.equal(run.ready.initial(), before)
+    assert torch.equal(run.prepared.initial(), before)
 
 
 def test_a_job_that_is_too_small_is_refused_before_the_network_is_called(monkeypatch):

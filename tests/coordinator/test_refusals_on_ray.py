@@ -8,7 +8,7 @@ import pytest
 
 import raysim as rs
 from raysim._coordinator.launch import drive
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder.writer import begin
 from raysim._experiment.storage.manifest import CheckpointError
 from tests.coordinator import refusing
@@ -49,7 +49,7 @@ def test_a_full_disk_of_client_actors(tmp_path):
     sim = experiment(full=str(full))
     begin(folder, "# Not complete: rule exists in Python only.")
     with pytest.raises(CheckpointError, match=r"round 3 .*No space left.*round 2 is intact"):
-        conduct(sim, folder)
+        drive_run(sim, folder)
     assert not list(folder.rglob("*.tmp"))
     full.unlink()
     here = sim.replaced(placement=rs.Placement())

@@ -79,7 +79,7 @@ def by_actor(sim):
     data = ready.setup.dataset
     actor = ClientActor()
     actor.set_up(ready.setup, None, 0, data.x_train, data.y_train, data.x_test, data.y_test)
-    actor.call("time_form", ready.form, ready.plan(0))
+    actor.call("time_backend", ready.backend, ready.plan(0))
     actor.call("evaluate", ready.network.initial().numpy(), [0], "test")
 
 

@@ -24,7 +24,7 @@ def proposed(path, folder):
     return read_file(folder / "new.yaml").data
 
 
-FORMS = {
+BACKENDS = {
     "packed": lambda name, data: (f"{name}.gz", gzip.compress(data)),
     "unpacked by a browser": lambda name, data: (f"{name}.gz", data),
     "with a dot": lambda name, data: (name.replace("-idx", ".idx"), data),
@@ -36,13 +36,13 @@ def downloaded(tmp_path, place="", form="packed"):
     folder = tmp_path / "data" / place
     folder.mkdir(parents=True)
     for file in (tmp_path / "clean/MNIST/raw").iterdir():
-        name, data = FORMS[form](file.name, file.read_bytes())
+        name, data = BACKENDS[form](file.name, file.read_bytes())
         (folder / name).write_bytes(data)
     return folder
 
 
 @pytest.mark.parametrize("place", ["", "MNIST", "MNIST/raw"])
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_mnist(form, place, tmp_path):
     folder = downloaded(tmp_path, place, form)
     files = sorted(folder.iterdir())

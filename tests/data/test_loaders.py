@@ -11,7 +11,7 @@ from torch.utils import data as td
 
 import raysim as rs
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, TEST, VALIDATION
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.legacy.corrections import wrong_in_format_4
 from raysim._coordinator.prepare import prepare
 from raysim._exchange.evaluation.held_out import who_trains
@@ -84,7 +84,7 @@ def experiment(data, **fields):
 
 
 def opened(sim, part, client):
-    with Host(prepare(sim).setup).loaders.open_loader(part, client, KEY) as loader:
+    with ClientWorker(prepare(sim).setup).loaders.open_loader(part, client, KEY) as loader:
         return loader
 
 

@@ -8,7 +8,7 @@ import pytest
 
 import raysim as rs
 from raysim._coordinator import run_driver
-from raysim._coordinator.worker_group import HostLost, LocalFleet
+from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup
 from raysim._exchange.evaluation.metric import Metric
 from raysim._experiment.stopping import why_over
 from raysim._report.progress import RunProgress
@@ -128,7 +128,7 @@ def test_two_hosts_end_it_after_the_same_round(ended, monkeypatch):
         fleet.close = lambda: None
         return fleet
 
-    monkeypatch.setattr(run_driver, "start_fleet", start)
+    monkeypatch.setattr(run_driver, "start_worker_group", start)
     result = experiment(**BUDGET).run(None)
     assert same(result, ended)
     assert result.reason == ended.reason
@@ -137,14 +137,14 @@ def test_two_hosts_end_it_after_the_same_round(ended, monkeypatch):
 @pytest.mark.filterwarnings("ignore:Client actor 0 died")
 @pytest.mark.parametrize("folder", [True, False])
 def test_a_host_that_dies_in_the_last_round_changes_nothing(ended, monkeypatch, tmp_path, folder):
-    real, lost = LocalFleet.evaluate, iter([False, False, False, True])
+    real, lost = LocalWorkerGroup.evaluate, iter([False, False, False, True])
 
     def evaluate(self, x_P, *part):
         if next(lost, False):
             raise HostLost("Client actor 0 died (Why) and started anew.")
         return real(self, x_P, *part)
 
-    monkeypatch.setattr(LocalFleet, "evaluate", evaluate)
+    monkeypatch.setattr(LocalWorkerGroup, "evaluate", evaluate)
     assert same(experiment(**BUDGET).run(tmp_path / "run" if folder else None), ended)
 
 
@@ -262,7 +262,7 @@ def test_other_rules_are_kept_for_the_next_resumption(over):
             raise Killed
 
     with pytest.raises(Killed):
-        run_driver.conduct(other, folder, resume=True, log=run_driver.EventLog(watch))
+        run_driver.drive_run(other, folder, resume=True, log=run_driver.EventLog(watch))
     assert same(rs.resume(folder), other.run(None))
     assert same(rs.resume(folder, sim.replaced(stop=())), sim.replaced(stop=()).run(None))
     assert rs.Result.read(folder).reason == ""

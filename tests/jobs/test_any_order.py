@@ -10,7 +10,7 @@ import pytest
 
 import raysim as rs
 from raysim._coordinator.coordinator import Coordinator
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._jobs import searches
 from raysim._tools.planning.virtual_clock import VirtualRunner
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
@@ -185,7 +185,7 @@ def test_a_trial_copies_its_rows_near_a_budget_only_if_they_are_measured(rule, m
     is_measured = isinstance(rule, rs.rules.Ditto)
     sim = tiny(rule=rule, rounds=99, evaluate_every=99, stop=(rs.Stop(client_updates=33),))
     sim = sim.replaced({"evaluation.test": 0.2}) if is_measured else sim
-    expected, copies, save = sim.run(None).metrics, [], LocalFleet.save_rows
-    monkeypatch.setattr(LocalFleet, "save_rows", lambda *given: copies.append(1) or save(*given))
+    expected, copies, save = sim.run(None).metrics, [], LocalWorkerGroup.save_rows
+    monkeypatch.setattr(LocalWorkerGroup, "save_rows", lambda *given: copies.append(1) or save(*given))
     require_same(run_all([sim])[0], expected)
     assert bool(copies) == is_measured

@@ -11,7 +11,7 @@ import warnings
 
 import pytest
 
-from raysim._coordinator.call_context import Answer
+from raysim._coordinator.call_context import Reply
 from raysim._coordinator.worker_group import HostLost
 from raysim._core.warning_categories import WarningRecord
 from raysim._tools.planning.virtual_clock import VirtualPool, VirtualRunner
@@ -126,7 +126,7 @@ def test_each_search_keeps_its_own_filters_of_warnings():
         with warnings.catch_warnings():
             warnings.simplefilter(action)
             sleep(runner, 1)
-            Answer(warnings=(WarningRecord(action),)).unpack()
+            Reply(warnings=(WarningRecord(action),)).unpack()
 
     with warnings.catch_warnings(record=True) as caught, runner.active():
         runner.each(search, ["always", "ignore"])

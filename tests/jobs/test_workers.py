@@ -55,7 +55,7 @@ def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch)
 def test_client_actors_serve_all_runs_of_a_tuned_study(tmp_path):
     class Noted(rs.rules.Scaffold):
         def round(self, clients, server):
-            for actor in getattr(clients.fleet, "actors", ()):
+            for actor in getattr(clients.worker_group, "actors", ()):
                 (tmp_path / str(ray.get(actor.pid.remote()))).touch()
             return super().round(clients, server)
 

@@ -12,7 +12,7 @@ import raysim as rs
 from raysim import losses
 from raysim._clients.backends.fused import lacks
 from raysim._clients.datasets.examples_on_disk import examples_of
-from raysim._clients.execution import choose_form
+from raysim._clients.execution import choose_backend
 from raysim._clients.neural_network.linear_chain import has_gradient
 from raysim._coordinator.prepare import prepare
 from raysim._core.interfaces import Loss
@@ -164,7 +164,7 @@ def test_the_fused_form_refuses_other_losses(case):
     assert "not CrossEntropy or SquaredError" in lacks(ready.network)
     examples = examples_of(ready.setup.dataset, ready.shards)
     local = ready.simulation.local
-    assert choose_form(rs.Execution(), ready.network, examples, "cpu", local, 1e15) == "inplace"
+    assert choose_backend(rs.Execution(), ready.network, examples, "cpu", local, 1e15) == "inplace"
     with pytest.raises(rs.ConfigError, match="'fused' cannot train"):
         sim_of(*TRAINED[case], "fused").run(None)
 

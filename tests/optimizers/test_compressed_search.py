@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends import FORMS, Form, compiled
+from raysim._clients.backends import BACKENDS, Backend, compiled
 from raysim._clients.backends.local_step import BatchObjective
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
@@ -131,7 +131,7 @@ def case(kind):
     batch = Batch(torch.randn(4, 7, 6, generator=GEN), labels, weight, key_C)
     forms = ["loop", "stacked", "compiled"] + ["inplace"] * (task.chain is not None)
     x_CP = task.initial() + 0.1 * torch.randn(4, task.P, generator=GEN)
-    return {form: FORMS[form](task) for form in forms}, x_CP, batch
+    return {form: BACKENDS[form](task) for form in forms}, x_CP, batch
 
 
 @pytest.mark.parametrize("kind", ["plain", "padded", "dropout"])
@@ -190,7 +190,7 @@ def played(sim, rounds=2, look=False):
     coordinator = coordinator_of(sim)
     server, rows, told = coordinator.server, [], []
     for r in range(rounds):
-        clients = coordinator.clients(plan=coordinator.ready.plan(r))
+        clients = coordinator.clients(plan=coordinator.prepared.plan(r))
         if look:
             clients.rows(changed, server.x_P, measure=True)
         delta_CP = clients.rows(changed, server.x_P)[torch.from_numpy(clients.ids).argsort()]
@@ -242,7 +242,7 @@ def test_lr_is_the_first_trial_and_counters_restart_each_round(keep):
 
 @pytest.mark.parametrize("keep", [False, True])
 def test_reports_are_complete_after_running_out_of_memory(monkeypatch, keep):
-    sim, real = some(Armijo(lr=1.0), 6, "loop", keep, rounds=2), Form.train
+    sim, real = some(Armijo(lr=1.0), 6, "loop", keep, rounds=2), Backend.train
     expected = sim.run(None).metrics
 
     def train(self, training):
@@ -250,7 +250,7 @@ def test_reports_are_complete_after_running_out_of_memory(monkeypatch, keep):
             raise RuntimeError("[enforce fail at alloc_cpu.cpp] DefaultCPUAllocator: can't allocate memory")
         return real(self, training)
 
-    monkeypatch.setattr(Form, "train", train)
+    monkeypatch.setattr(Backend, "train", train)
     with pytest.warns(UserWarning, match=r"Out of memory .* clients"):
         metrics = sim.run(None).metrics
     for name in ("step", "evaluations"):

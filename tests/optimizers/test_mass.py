@@ -14,7 +14,7 @@ from tests.support.experiments import digits
 
 STEPS, P = 30, 5
 CURVATURE = np.linspace(0.1, 2, P)
-FORMS = [(0.05, 2.0), (0.05, 12.0), (0.3, 1.0), (1.0, 3.0), (1.0, 1.0)]
+BACKENDS = [(0.05, 2.0), (0.05, 12.0), (0.3, 1.0), (1.0, 3.0), (1.0, 1.0)]
 
 
 def gradient(x, t):
@@ -61,7 +61,7 @@ def run(optimizer, x, lr_t=None, dtype=torch.float64):
     return x_CP, state
 
 
-@pytest.mark.parametrize(("alpha", "kappa"), FORMS)
+@pytest.mark.parametrize(("alpha", "kappa"), BACKENDS)
 @pytest.mark.parametrize("dtype", [torch.float64, torch.float32])
 def test_equals_both_forms_of_the_paper(alpha, kappa, dtype):
     eta, gamma = 0.3, (1 - alpha) / (1 + alpha)

@@ -47,7 +47,7 @@ def run(seed, pulls, sizes=1, width=2, inputs=1.0, **fields):
     coordinator = coordinator_of(rs.Simulation(seed=seed, **(usual | fields)))
     coordinator.begin()
     outcome = coordinator.run()
-    return whole_model(outcome.server) - coordinator.ready.network.initial(), outcome.rows[-1]
+    return whole_model(outcome.server) - coordinator.prepared.network.initial(), outcome.rows[-1]
 
 
 # ---- settings: (planted, seed) -> (score, reported ε) --------------------------------------------------------------

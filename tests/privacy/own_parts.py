@@ -27,7 +27,7 @@ def scaled_by_loss(cohort, x_P):
 
 
 def scaled_by_inputs(cohort, x_P):
-    return cohort.update(x_P) * cohort.host.batches(cohort.plan, 0, 1).at(0).x_CB.mean()
+    return cohort.update(x_P) * cohort.worker.batches(cohort.plan, 0, 1).at(0).x_CB.mean()
 
 
 def fetched(clients, x_P):

@@ -79,7 +79,7 @@ def test_a_step_without_noise_is_that_of_examples_clipped_one_by_one(name, monke
     after, (wanted, long) = coordinator.step().x_P, by_hand(sim, 0.3)
     assert long
     torch.testing.assert_close(after.double(), wanted, rtol=0, atol=1e-6)
-    sums = coordinator.fleet.host.form._sums
+    sums = coordinator.worker_group.worker.backend._sums
     assert (sums.way.__name__ if sums else "chain") == NETWORKS[name][2]
 
 
@@ -130,7 +130,9 @@ def test_an_objective_sees_each_example_alone():
 def test_an_augmentation_sees_each_example_alone():
     sim = one_step("perceptron", DPSGD(0.3, 0))
     coordinator = coordinator_of(sim)
-    coordinator.fleet.host.examples.augment = lambda x_CB, key_C: 2 * Mixup().inputs(None, x_CB, key_C)
+    coordinator.worker_group.worker.examples.augment = lambda x_CB, key_C: (
+        2 * Mixup().inputs(None, x_CB, key_C)
+    )
     doubled = sim.replaced(data=replace(sim.data, x_train=2 * sim.data.x_train))
     torch.testing.assert_close(coordinator.step().x_P, doubled.run(None).x_P)
 

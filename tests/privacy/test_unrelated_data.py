@@ -60,7 +60,7 @@ def experiment(level, seed=0, before=(), after=(), clip=None, **fields):
 def released(sim, level):
     """Return all tensors that a run releases, in their order, and its last ε."""
     coordinator, seen = coordinator_of(sim), []
-    exchange = coordinator.fleet.exchange
+    exchange = coordinator.worker_group.exchange
 
     def overheard(request):
         answers = exchange(request)
@@ -71,7 +71,7 @@ def released(sim, level):
                 seen.extend(part.clone() for answer in answers for part in answer.parts)
         return answers
 
-    coordinator.fleet.exchange = overheard
+    coordinator.worker_group.exchange = overheard
     coordinator.begin()
     outcome = coordinator.run()
     server = outcome.server

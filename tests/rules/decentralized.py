@@ -70,7 +70,7 @@ def quadratic(rule, rounds, lr, **changes):
 def final(sim):
     """The shared model and all clients' rows at the end."""
     coordinator, outcome = ran(sim)
-    store = coordinator.fleet.host.rows
+    store = coordinator.worker_group.worker.rows
     rows = {name: store.pick(name, np.arange(len(store.slot))).numpy() for name in store.tensors}
     return outcome, rows
 

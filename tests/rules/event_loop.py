@@ -11,7 +11,7 @@ from raysim._tools.bench.workloads import WORKLOADS, simulation
 from tests.support.personal_models import Worker
 
 
-class Fleet:
+class WorkerGroup:
     """Clients that are all always at work.
 
     Args:
@@ -83,7 +83,7 @@ def main():
     sim = simulation(workload, actors=0, form="auto", block=None, warm=0)
     ours = max((done := sim.run(None)).totals["client_updates"] / done.seconds for _ in range(3))
     seconds = np.random.default_rng(0).lognormal(size=1000).tolist()
-    fleet = Fleet(sim, seconds, lambda parameters: torch.optim.SGD(parameters, lr=0.05))
+    fleet = WorkerGroup(sim, seconds, lambda parameters: torch.optim.SGD(parameters, lr=0.05))
     fleet.steps = 1
     begin = time.perf_counter()
     for _ in range(10):

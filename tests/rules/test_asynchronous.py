@@ -9,7 +9,7 @@ import torch
 import raysim as rs
 from raysim._coordinator.legacy.checkpoint_choices import with_rounds_as_begun
 from raysim._experiment.storage import checkpoint
-from tests.rules.event_loop import Fleet, close, speeds
+from tests.rules.event_loop import WorkerGroup, close, speeds
 from tests.support.experiments import arrays, same
 
 N = 7
@@ -41,7 +41,7 @@ def test_fedbuff(tmp_path, buffer):
     """With a buffer above the number of clients, some are in it twice."""
     file, seconds = speeds(tmp_path, N)
     sim = experiment(rs.rules.FedBuff(buffer=buffer), file)
-    result, naive = sim.run(None), Fleet(sim, seconds, sgd)
+    result, naive = sim.run(None), WorkerGroup(sim, seconds, sgd)
     for _ in range(sim.rounds):
         done = naive.arrivals(buffer)
         naive.changed(naive.x + sum((y - x) * (1 + d) ** -0.5 for _, x, y, d in done) / buffer)
@@ -60,7 +60,7 @@ def test_fedbuff(tmp_path, buffer):
 def test_fedasync(tmp_path, rule, weight):
     file, seconds = speeds(tmp_path, N)
     sim = experiment(rs.rules.FedAsync(**rule), file)
-    result, naive = sim.run(None), Fleet(sim, seconds, sgd)
+    result, naive = sim.run(None), WorkerGroup(sim, seconds, sgd)
     for _ in range(sim.rounds):
         [(_, _, y, d)] = naive.arrivals(1)
         naive.changed((1 - weight(d)) * naive.x + weight(d) * y)
@@ -71,7 +71,7 @@ def test_fedasync_with_a_proximal_term(tmp_path):
     file, seconds = speeds(tmp_path, N)
     sim = experiment(rs.rules.FedAsync(rho=0.5), file)
 
-    class Held(Fleet):
+    class Held(WorkerGroup):
         def trained(self, i):
             worker, start = self.workers[i], self.start[i]
             worker.flat = start
@@ -90,7 +90,7 @@ def test_async_sgd(tmp_path, adaptive):
     file, seconds = speeds(tmp_path, N)
     local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.2), steps=1)
     sim = experiment(rs.rules.AsyncSGD(adaptive=adaptive), file, local=local)
-    result, naive = sim.run(None), Fleet(sim, [s / 3 for s in seconds], sgd)
+    result, naive = sim.run(None), WorkerGroup(sim, [s / 3 for s in seconds], sgd)
     naive.steps = 1
     for _ in range(sim.rounds):
         [(_, x, y, d)] = naive.arrivals(1)
@@ -102,7 +102,7 @@ def test_async_downpour(tmp_path):
     file, seconds = speeds(tmp_path, N)
     local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05), steps=3)
     sim = experiment(rs.rules.AsyncDownpour(), file, local=local)
-    result, naive = sim.run(None), Fleet(sim, seconds, lambda p: torch.optim.SGD(p, lr=0.05))
+    result, naive = sim.run(None), WorkerGroup(sim, seconds, lambda p: torch.optim.SGD(p, lr=0.05))
     for _ in range(sim.rounds):
         [(_, x, y, _)] = naive.arrivals(1)
         naive.changed(naive.x + y - x)
@@ -118,7 +118,7 @@ def test_async_elastic(tmp_path, momentum):
         changes["local"] = rs.Local(optimizer=optimizer, steps=3, keep_state=True)
     sim = experiment(rs.rules.AsyncEASGD(beta=0.7), file, **changes)
 
-    class Elastic(Fleet):
+    class Elastic(WorkerGroup):
         def trained(self, i):
             worker = self.workers[i]
             worker.flat = self.start[i]
@@ -220,7 +220,7 @@ def test_async_easgd_sums_its_rows_as_the_engine_does(tmp_path, monkeypatch, ste
 def test_async_diloco(tmp_path, buffer):
     file, seconds = speeds(tmp_path, N)
     sim = experiment(rs.rules.AsyncDiLoCo(lr=0.3, momentum=0.5, **by_arrival(buffer)), file)
-    result, naive = sim.run(None), Fleet(sim, seconds, sgd)
+    result, naive = sim.run(None), WorkerGroup(sim, seconds, sgd)
     outer = delayed_nesterov(naive.x, 0.3, 0.5, buffer)
     next(outer)
     for _ in range(sim.rounds):
@@ -236,7 +236,7 @@ def test_async_diloco_steps_for_each_arrival_of_a_grace_period(tmp_path, buffer)
     sim = experiment(
         rs.rules.AsyncDiLoCo(lr=0.1, momentum=0.5, grace=10, **by_arrival(buffer)), file, rounds=4
     )
-    result, naive = sim.replaced(record="clients").run(None), Fleet(sim, seconds, sgd)
+    result, naive = sim.replaced(record="clients").run(None), WorkerGroup(sim, seconds, sgd)
     outer = delayed_nesterov(naive.x, 0.1, 0.5, buffer)
     x = next(outer)
     for _ in range(sim.rounds):
@@ -261,7 +261,7 @@ def test_ad_psgd(tmp_path):
     file, seconds = speeds(tmp_path, N)
     rule = rs.rules.ADPSGD(topology=rs.topologies.Ring())
     sim = experiment(rule, file)
-    result, naive = sim.run(None), Fleet(sim, seconds, sgd)
+    result, naive = sim.run(None), WorkerGroup(sim, seconds, sgd)
     models = [naive.x] * N
     for round in range(sim.rounds):
         [(i, x, y, _)] = naive.arrivals(1)

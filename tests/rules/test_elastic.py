@@ -101,12 +101,12 @@ def test_downpour_of_one_worker_is_sgd():
 def test_clients_outside_the_cohort_keep_their_model():
     run = Stepwise(digits(rule=rs.rules.EASGD()))
     first = run.step().ids
-    assert set(run.host.rows.slot) == set(first.tolist())
+    assert set(run.worker.rows.slot) == set(first.tolist())
     rest = np.setdiff1d(first, run.clients().ids)
     assert len(rest)
-    before = run.coordinator.fleet.fetch("model", rest)
+    before = run.coordinator.worker_group.fetch("model", rest)
     run.step()
-    assert torch.equal(before, run.coordinator.fleet.fetch("model", rest))
+    assert torch.equal(before, run.coordinator.worker_group.fetch("model", rest))
 
 
 @pytest.mark.parametrize("rule", [rs.rules.EASGD(), rs.rules.Downpour()])

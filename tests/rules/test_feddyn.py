@@ -46,7 +46,7 @@ def test_equals_naive_with_partial_participation(weighting, form):
     expected, h = naive(sim, 0.1, 0.1, weighting == "examples")
     # ReLU units that switch at rounding's whim: float32 agrees to four digits after 60 steps
     torch.testing.assert_close(x_P, expected, rtol=1e-4, atol=1e-5)
-    duals = coordinator.fleet.fetch("dual", np.arange(12))
+    duals = coordinator.worker_group.fetch("dual", np.arange(12))
     torch.testing.assert_close(duals, torch.stack(h), rtol=1e-3, atol=1e-5)
 
 
@@ -55,7 +55,7 @@ def test_server_follows_the_mean_of_all_duals():
     coordinator, outcome = ran(sim)
     server = outcome.server
     seen = np.unique(np.concatenate([ByHand(sim).cohort(r) for r in range(6)]))
-    total = coordinator.fleet.fetch("dual", seen).sum(0)
+    total = coordinator.worker_group.fetch("dual", seen).sum(0)
     torch.testing.assert_close(server.state["dual"], total / 30, rtol=1e-4, atol=1e-6)
     torch.testing.assert_close(server.state["cloud"], server.x_P + total / 30, rtol=1e-4, atol=1e-6)
 
@@ -79,7 +79,7 @@ def quadratic(weighting, steps, rounds, lr=0.5):
 def test_dual_is_minus_the_gradient_over_alpha_at_the_local_optimum():
     sim = quadratic("uniform", steps=100, rounds=1)
     (coordinator, _), hand = ran(sim), ByHand(sim)
-    for i, h in enumerate(coordinator.fleet.fetch("dual", np.arange(3))):
+    for i, h in enumerate(coordinator.worker_group.fetch("dual", np.arange(3))):
         y = hand.start + h  # the first round's dual is all the client moved
         torch.testing.assert_close(h, -hand.gradient(i, y) / 0.5, rtol=1e-4, atol=1e-5)
 

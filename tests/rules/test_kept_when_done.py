@@ -83,4 +83,4 @@ class Alone(Asynchronous):
 def test_metrics_of_personal_models_use_finished_clients_only():
     run, outcome = ran(one_at_a_time(Alone(), 2, keep=()))
     assert outcome.server.round == 2
-    assert len(run.fleet.host.rows.slot) == 2
+    assert len(run.worker_group.worker.rows.slot) == 2

@@ -10,7 +10,7 @@ import raysim as rs
 from raysim._clients.round_plan import cohort_ids
 from raysim._coordinator.invariants.run_rounds import play
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from tests.rules.decentralized import problem, sgd, small
 from tests.support.workers import Hosts
 
@@ -192,7 +192,7 @@ def test_late_clients_equal_a_naive_loop(rule, naive, changes):
     expected = naive(world)
     moved = np.linalg.norm(expected - world.x)
     ready = prepare(sim)
-    for fleet in (LocalFleet(ready.setup), Hosts(ready.setup, 3)):
+    for fleet in (LocalWorkerGroup(ready.setup), Hosts(ready.setup, 3)):
         x_P = play(ready, fleet)[0].x_P.double().numpy()
         assert np.linalg.norm(x_P - expected) < 1e-5 * moved
 

@@ -128,9 +128,9 @@ def alone(sim, make):
 def models_of(sim):
     """A run's last server model, and the model that each client uses, whether it ever took part or not."""
     coordinator, outcome = ran(sim)
-    number, server = coordinator.ready.shards.number, outcome.server
-    clients = coordinator.clients(server, coordinator.ready.plan_for(np.arange(number), server.round))
-    rows = coordinator.fleet.host.rows
+    number, server = coordinator.prepared.shards.number, outcome.server
+    clients = coordinator.clients(server, coordinator.prepared.plan_for(np.arange(number), server.round))
+    rows = coordinator.worker_group.worker.rows
     before = {name: rows.peek(np.arange(number))[name] for name in rows.tensors}
     models_CP = clients.rows(personal, *shared_values(sim.rule, server), measure=True)
     after = rows.peek(np.arange(number))
@@ -191,7 +191,7 @@ NOISE = rs.privacy.GaussianMechanism(noise_multiplier=1.0, clip=rs.privacy.Clip(
 def test_the_uplink_does_not_change_personal_models(rule, transform):
     """After one round the shared model is another, and everybody's own is the same to the last bit."""
     runs = [ran(sampled(rule, cohort=None, rounds=1, uplink=uplink)) for uplink in ((), (transform,))]
-    own = [coordinator.fleet.fetch("personal", np.arange(12)) for coordinator, _ in runs]
+    own = [coordinator.worker_group.fetch("personal", np.arange(12)) for coordinator, _ in runs]
     assert torch.equal(*own)
     assert (runs[0][1].server.x_P - runs[1][1].server.x_P).norm() > 0.01
 
@@ -236,7 +236,7 @@ def test_adaptive_clients_prefer_their_own_model_on_heterogeneous_data():
     """Unlike clients come to count on their own models, clients all alike on the shared one, which is ahead."""
     rule = r.APFL(alpha=0.5, adaptive=True)
     unlike, alike = (
-        ran(on_quadratics(rule, data, local=FULL, rounds=60)[0])[0].fleet.fetch("share", np.arange(5))
+        ran(on_quadratics(rule, data, local=FULL, rounds=60)[0])[0].worker_group.fetch("share", np.arange(5))
         for data in (DATA, rs.data.Quadratic(clients=5, dimension=4, examples=8, heterogeneity=0.0))
     )
     assert unlike.min() > 0.55

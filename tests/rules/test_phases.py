@@ -19,7 +19,7 @@ SHARES = [list(range(6)), list(range(6, 16)), list(range(16, 36))]
 GIVEN = (X[:10] + 1, Y[-10:])
 SETTINGS = {"lr": 0.1, "momentum": 0.5, "weight_decay": 0.1}
 SGD = rs.optimizers.SGD(**SETTINGS)
-FORMS = ["loop", "stacked", "torch"]
+BACKENDS = ["loop", "stacked", "torch"]
 ROUNDS = 3
 
 
@@ -96,7 +96,7 @@ def three_phases(cohort, x_P):
     return cohort.train(x_CP, only=["0.*", "1.*"]) - x_P
 
 
-@pytest.mark.parametrize("form", [*FORMS, pytest.param("fused", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("form", [*BACKENDS, pytest.param("fused", marks=pytest.mark.slow)])
 def test_phases(form):
     nets = [network() for _ in SHARES]
     for _ in range(ROUNDS):
@@ -218,7 +218,7 @@ def test_refused_phases(options, message):
         experiment(calling(lambda cohort, x_P: cohort.update(x_P, **options))).run(None)
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_fedrep(form, tmp_path):
     nets = [network() for _ in SHARES]
     for _ in range(ROUNDS):
@@ -240,7 +240,7 @@ def test_fedrep_on_full_batches_is_head_steps():
     assert_close(epochs.run(None).x_P, steps.run(None).x_P)
 
 
-@pytest.mark.parametrize("form", FORMS[:2])
+@pytest.mark.parametrize("form", BACKENDS[:2])
 def test_fedrod(form, tmp_path):
     nets = [network() for _ in SHARES]
     heads = [nn.Linear(6, 3) for _ in SHARES]
@@ -265,7 +265,7 @@ def test_fedrod(form, tmp_path):
         assert_close(result.model(client=i)(X), net(X) + head(net[:3](X)))
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_fedproto(form, tmp_path):
     nets = [network() for _ in SHARES]
     prototypes = None

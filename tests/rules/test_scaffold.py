@@ -113,7 +113,7 @@ def test_a_step_size_of_zero_does_not_change_control_variates(option, nothing):
 def test_schedules_that_end_at_zero(schedule):
     local = rs.Local(optimizer=SGD(lr=schedule), steps=3)
     (coordinator, last), (_, early) = (ran(sampled(Scaffold(), local=local, rounds=r)) for r in (12, 4))
-    assert coordinator.fleet.host.rows.tensors["control"].isfinite().all()
+    assert coordinator.worker_group.worker.rows.tensors["control"].isfinite().all()
     torch.testing.assert_close(last.server.x_P, early.server.x_P, rtol=1e-6, atol=1e-7)
     controls = [outcome.server.state["control"] for outcome in (last, early)]
     torch.testing.assert_close(*controls, rtol=1e-6, atol=1e-7)
@@ -133,7 +133,7 @@ def test_the_servers_control_variate_is_the_mean_of_the_clients(option):
     coordinator, outcome = ran(sim)
     control_P = outcome.server.state["control"]
     seen = np.unique(np.concatenate([ByHand(sim).cohort(r) for r in range(6)]))
-    own_CP = coordinator.fleet.fetch("control", seen)
+    own_CP = coordinator.worker_group.fetch("control", seen)
     torch.testing.assert_close(own_CP.sum(0) / 12, control_P, rtol=1e-4, atol=1e-6)
     torch.testing.assert_close(control_P, naive(sim, option)[1], rtol=1e-4, atol=1e-5)
 

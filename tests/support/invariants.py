@@ -10,13 +10,13 @@ import torch
 
 import raysim as rs
 from raysim._actors.actor_pool import ActorPool
-from raysim._actors.ray_worker_group import RayFleet
+from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._actors.transport import wrap_for_ray
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.invariants.run_rounds import play, play_interrupted
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.placement import Placement
 from raysim._experiment import config
 from tests.support.experiments import digits, needs_of
@@ -80,7 +80,7 @@ class Fleets:
             put = ray.put(wrap_for_ray(setup))
             ray.get([actor.__ray_call__.remote(set_up, put) for actor in self.pool.actors])
         self.setup = setup
-        return RayFleet(setup, self.pool)
+        return RayWorkerGroup(setup, self.pool)
 
     def close(self):
         """End all actors."""
@@ -90,22 +90,22 @@ class Fleets:
 
 def set_up(actor, setup):
     """Have a client actor host another experiment."""
-    actor.host = Host(setup, "cpu")
+    actor.worker = ClientWorker(setup, "cpu")
 
 
 def assert_same_everywhere(sim, folder):
     """One host, and four, two and one after the other: with more hosts than blocks some are new to a round."""
     ready = prepare(sim)
-    expected = play(ready, LocalFleet(ready.setup))
+    expected = play(ready, LocalWorkerGroup(ready.setup))
     assert not torch.equal(expected[0].x_P, ready.network.initial())
-    fleets = [Hosts(ready.setup, 4), Hosts(ready.setup, 2), LocalFleet(ready.setup)]
+    fleets = [Hosts(ready.setup, 4), Hosts(ready.setup, 2), LocalWorkerGroup(ready.setup)]
     assert_same(expected, play_interrupted(ready, fleets, folder, max(1, sim.rounds // 3)))
 
 
 def assert_same_on_actors(sim, fleets):
     """This process and client actors on Ray."""
     ready = prepare(sim)
-    assert_same(play(ready, LocalFleet(ready.setup)), play(ready, fleets(ready.setup)))
+    assert_same(play(ready, LocalWorkerGroup(ready.setup)), play(ready, fleets(ready.setup)))
 
 
 def assert_same(a, b):

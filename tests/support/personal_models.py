@@ -28,8 +28,8 @@ def few(rule, **changes):
 def played(sim):
     """A run's last server model and metrics, and every client's own model [N, P], None where there are none."""
     coordinator, outcome = ran(sim)
-    every = np.arange(coordinator.ready.shards.number)
-    models_NP = coordinator.fleet.fetch("model", every) if sim.rule.own_models else None
+    every = np.arange(coordinator.prepared.shards.number)
+    models_NP = coordinator.worker_group.fetch("model", every) if sim.rule.own_models else None
     return outcome.server.x_P, models_NP, outcome.rows
 
 
@@ -41,15 +41,15 @@ class Stepwise:
         self.server = self.coordinator.server
         if start_NP is not None:
             every = np.arange(len(start_NP))
-            self.host.rows.take(every, {"model": (np.ones(len(every), bool), start_NP)})
+            self.worker.rows.take(every, {"model": (np.ones(len(every), bool), start_NP)})
 
     @property
     def host(self):
-        return self.coordinator.fleet.host
+        return self.coordinator.worker_group.worker
 
     @property
     def models_NP(self):
-        return self.coordinator.fleet.fetch("model", np.array(sorted(self.host.rows.slot)))
+        return self.coordinator.worker_group.fetch("model", np.array(sorted(self.worker.rows.slot)))
 
     def clients(self):
         """The coming round's cohort."""

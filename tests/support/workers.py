@@ -6,7 +6,7 @@ import numpy as np
 
 from raysim._actors.actor_pool import ActorPool
 from raysim._actors.client_actor import ClientActor
-from raysim._actors.ray_worker_group import RayFleet
+from raysim._actors.ray_worker_group import RayWorkerGroup
 
 
 class Direct:
@@ -34,7 +34,7 @@ class DirectPool(ActorPool):
     def __init__(self, setup, number):
         self.lines, self.near = [None] * number, [True] * number
         self.nodes, self.heavy = [""] * number, False
-        self.kernels, self.form = [], setup.form
+        self.kernels, self.backend = [], setup.backend
         self.absent = {}
         self.actors = [Direct(setup) for _ in range(number)]
 
@@ -44,4 +44,4 @@ class DirectPool(ActorPool):
 
 def Hosts(setup, number):
     """A fleet of such actors: how clients are dealt out, moved, mixed and saved is that of actors on Ray."""
-    return RayFleet(setup, DirectPool(setup, number))
+    return RayWorkerGroup(setup, DirectPool(setup, number))

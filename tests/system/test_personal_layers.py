@@ -73,10 +73,10 @@ def test_clients_by_torch(keep, changes, mu):
     make = lambda p: torch.optim.Adam(p, lr=0.01, eps=1e-4) if adam else torch.optim.SGD(p, lr=0.1)
     w, models = naive(sim, make, mu)
     run, outcome = ran(sim)
-    layers = run.ready.layout
+    layers = run.prepared.layout
     near = {"rtol": 1e-2, "atol": 1e-3} if adam else {"rtol": 1e-4, "atol": 1e-5}  # roots of small squares
     torch.testing.assert_close(outcome.server.x_P, w[layers.shared_S], **near)
-    own = run.fleet.fetch("personal layers", np.arange(12))
+    own = run.worker_group.fetch("personal layers", np.arange(12))
     torch.testing.assert_close(own, models[:, layers.own_K], **near)
 
 
@@ -84,8 +84,8 @@ def test_own_models_and_their_mean_are_what_is_evaluated():
     """Each client is measured with its own layers, the server's model with the mean of them."""
     sim = digits(keep=HEAD, evaluation=rs.Evaluation(test=0.2, models=["server", "own"]), cohort=None)
     run, outcome = ran(sim)
-    layers, N = run.ready.layout, run.ready.shards.number
-    own = run.fleet.fetch("personal layers", np.arange(N))
+    layers, N = run.prepared.layout, run.prepared.shards.number
+    own = run.worker_group.fetch("personal layers", np.arange(N))
     whole = layers.join_rows(outcome.server.x_P, own.mean(0))
     result = sim.run(None)
     torch.testing.assert_close(result.x_P, whole, rtol=1e-5, atol=1e-6)

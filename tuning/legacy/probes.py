@@ -16,7 +16,7 @@ from ..search.spaces import Space
 from ..storage.run_cache import RunCache
 
 
-class EarlierTrials:
+class LegacyTrials:
     """The experiments that a release up to 0.6 has stored in a cache of runs."""
 
     def __init__(self, cache: RunCache) -> None:

@@ -34,7 +34,7 @@ from ..vectorised.merge_hyperparameters import same
 from ..vectorised.user_rules import is_guarded
 
 
-class EarlierRuns:
+class LegacyRuns:
     """Warns of the first wrong run among those that one sweep or cache reuses.
 
     Args:
@@ -97,9 +97,9 @@ def _could_stack(simulation: Simulation) -> bool:
     return not (any(later) or is_guarded(simulation.rule) or stackable([simulation]))
 
 
-def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
+def warn_of_legacy_runs(definition: SweepDefinition, kept: Iterable[Run]) -> None:
     """Warn if a resumed sweep keeps runs that an earlier release computed wrongly."""
-    earlier = EarlierRuns(f"The sweep {definition.name}".rstrip())
+    earlier = LegacyRuns(f"The sweep {definition.name}".rstrip())
     kept = list(kept)
     for run, simulation in _runs_up_to_format(UNRECORDED, definition, kept):
         earlier.warn_if_wrong(simulation, may_stack=not run.history)  # only Ray Tune writes a history
@@ -112,7 +112,7 @@ def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
         warn_of_own_parts(earlier.where, [(7, first[1])])
 
 
-def warn_of_earlier_costs(folder: Path, table: pd.DataFrame, shown: Path | str) -> None:
+def warn_of_legacy_costs(folder: Path, table: pd.DataFrame, shown: Path | str) -> None:
     """Warn if a release up to format 5 wrote other iterations for the regimes in a folder, before they are replaced.
 
     Args:

@@ -21,7 +21,7 @@ from ..sweeps.sweep_config import with_spaces
 _SERVER_RATES = {Scaffold: "rule.server_lr", MimeLite: "rule.lr", PFedMe: "rule.beta"}
 
 
-def is_earlier_search(runs: Iterable[Run]) -> bool:
+def is_legacy_search(runs: Iterable[Run]) -> bool:
     """Return whether a release up to 0.7 made one of these runs."""
     return any(run.format <= 7 and run.status != "failed" for run in runs)
 
@@ -35,13 +35,13 @@ def is_declared_later(experiment: Simulation, path: str) -> bool:
     )
 
 
-def with_earlier_fields(definition: SweepDefinition, place: Path | str) -> SweepDefinition:
+def with_legacy_fields(definition: SweepDefinition, place: Path | str) -> SweepDefinition:
     """Return a sweep without the fields that were not declared yet when it began in a folder."""
     later = {path for path in definition.declared if is_declared_later(definition.base, path)}
     stored = Folder(place)
     with contextlib.suppress(ConfigError, KeyError, TypeError), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # damage is reported when the sweep is read
-        if later and stored.exists and is_earlier_search(stored.runs()):
+        if later and stored.exists and is_legacy_search(stored.runs()):
             later -= set(config.read_yaml(stored.text())["sweep"]["over"])
             kept = {
                 path: space.as_mapping() for path, space in definition.spaces.items() if path not in later

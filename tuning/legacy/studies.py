@@ -31,7 +31,7 @@ def is_earlier(runs: Iterable[Run]) -> bool:
     return any(ran_as_written(run.format) and run.status != "failed" for run in runs)
 
 
-def earlier_spaces(place: Path | str) -> dict[str, Any] | None:
+def legacy_spaces(place: Path | str) -> dict[str, Any] | None:
     """Return the spaces of the sweep in a folder, if a release up to 0.6 began it; else None."""
     stored = Folder(place)
     with contextlib.suppress(ConfigError, KeyError, TypeError), warnings.catch_warnings():
@@ -41,7 +41,7 @@ def earlier_spaces(place: Path | str) -> dict[str, Any] | None:
     return None
 
 
-def with_earlier_trials(definition: SweepDefinition, place: Path | str) -> SweepDefinition:
+def with_legacy_trials(definition: SweepDefinition, place: Path | str) -> SweepDefinition:
     """Return a study's tuning with the fixed number of trials, if it began when that was the default."""
     stored = Folder(place)
     with contextlib.suppress(ConfigError, KeyError, TypeError):  # damage is reported when the sweep is read

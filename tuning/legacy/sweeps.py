@@ -29,7 +29,7 @@ from raysim._experiment.storage.field_effects import NO_NUMBER, Effect, field_of
 from raysim._experiment.storage.manifest import FORMAT
 from raysim._experiment.storage.result_matching import CodeChange, DataChange, ExperimentRecord
 from raysim._report import run_scoring
-from raysim.data.tokens.legacy.text import FAULTS, earlier_readings
+from raysim.data.tokens.legacy.text import FAULTS, legacy_readings
 
 from ..results import comparable
 from ..results.best import Best
@@ -156,7 +156,7 @@ def without_misread(
 
 def _warn_if_misread(data: Data, digest: str, format: int, folder: Path | str) -> bool:
     """Return whether a corrected reader explains that runs of this format recorded another digest, and warn if so."""
-    texts = [provenance.FileDigests.of(read).examples for read in earlier_readings(data)]
+    texts = [provenance.FileDigests.of(read).examples for read in legacy_readings(data)]
     fault = FAULTS if digest in texts else misread(data, format)
     if fault:
         warnings.warn(

@@ -188,10 +188,10 @@ class AdaptiveSearcher(StageSearcher):
         if not self._is_open_ended:
             return search.next_stage(points, scores, self._at_once)
         fields = sum(each.size > 1 for each in space.spaces.values())
-        room = trial_limit(fields, self._at_once) - len(points)
-        if room <= 0 or search.has_settled(points, scores):
+        capacity = trial_limit(fields, self._at_once) - len(points)
+        if capacity <= 0 or search.has_settled(points, scores):
             return []
-        return search.next_stage(points, scores, min(room, self._at_once))
+        return search.next_stage(points, scores, min(capacity, self._at_once))
 
 
 def _mark_explosions(scores: list[float]) -> list[float]:

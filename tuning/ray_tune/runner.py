@@ -47,7 +47,7 @@ from .trial_base import Units, identity, values_of
 from .trial_resources import (
     bundles_of,
     join_cluster as join_cluster,
-    require_room as require_room,
+    require_capacity as require_capacity,
     resources as resources,
 )
 from .user_objects import OfRayTune

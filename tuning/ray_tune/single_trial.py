@@ -74,12 +74,12 @@ class SingleTrial:
         )
         for i, seed in enumerate(self.seeds):
             simulation = self.worker.simulation(self.values, seed)
-            room = (
+            capacity = (
                 placement_groups.lent(i * size, again=self.definition.one_trial_per_seed)
                 if size
                 else contextlib.nullcontext()
             )
-            with self.worker.driver.read_data_there(), self.worker.reuse.active(), room:
+            with self.worker.driver.read_data_there(), self.worker.reuse.active(), capacity:
                 self.runs.append(IncrementalRun(simulation))
 
     @property

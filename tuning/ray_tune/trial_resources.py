@@ -37,7 +37,7 @@ def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) ->
     """
     place = definition.base.placement
     if not ray.is_initialized() and place.address is None:  # Ray would start with as many as are requested
-        require_room(definition, [{"CPU": float(cores()), "GPU": math.inf}], "this machine", hardware)
+        require_capacity(definition, [{"CPU": float(cores()), "GPU": math.inf}], "this machine", hardware)
     try:
         placement_groups.connect(place)
         warm_actors.release()
@@ -47,7 +47,7 @@ def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) ->
         ) from None
     most = capacity.growth()
     if most is None:
-        require_room(definition, [dict(node) for node in capacity.nodes()], "the cluster", hardware)
+        require_capacity(definition, [dict(node) for node in capacity.nodes()], "the cluster", hardware)
         return
     bundles = bundles_of(definition, hardware)
     needs = (
@@ -68,7 +68,7 @@ def bundles_of(definition: SweepDefinition, hardware: Hardware) -> list[capacity
     )
 
 
-def require_room(
+def require_capacity(
     definition: SweepDefinition, nodes: list[dict[str, float]], where: str, hardware: Hardware = AS_PLACED
 ) -> None:
     """Refuse trials that could never be placed, since they would wait forever.

@@ -22,7 +22,7 @@ HEAD = "# Predicted by raysim regimes. "
 """Begins each of its files."""
 
 
-def require_room(folder: Path | str) -> None:
+def require_capacity(folder: Path | str) -> None:
     """Refuse a folder that holds other files with these names.
 
     Raises:

@@ -66,8 +66,8 @@ from raysim._report.headline_metric import caution
 from raysim._report.job_events import Planned
 from raysim._report.job_report import JobReport
 
-from ..legacy.probes import EarlierTrials
-from ..legacy.runs import warn_of_earlier_costs
+from ..legacy.probes import LegacyTrials
+from ..legacy.runs import warn_of_legacy_costs
 from ..search.default_ranges import with_starting_values
 from ..search.spaces import Range, Space
 from ..storage.run_cache import RunCache
@@ -239,29 +239,29 @@ class Regimes:
                 self._run(RunCache(None))
                 return self
             place = file_io.as_place(folder)
-            files.require_room(place)
+            files.require_capacity(place)
             with (
                 renew_report(place, self.report),
                 working_folder(place, ("tried", files.PREDICTED, *folder_lock.PROBE)) as working,
             ):
                 self._run(RunCache(working.path, fresh, shown=place, upload=working.store))
-                warn_of_earlier_costs(working.path, self.table(), place)
+                warn_of_legacy_costs(working.path, self.table(), place)
                 files.write_results(working.path, self.result, self.predicted_files())
         return self
 
     def _run(self, cache: RunCache) -> None:
-        findings = {label: self._ready(label, s) for label, s in self.variants.items()}
+        findings = {label: self._prepared(label, s) for label, s in self.variants.items()}
         # Runs with rare evaluations are repeated in any case.
         is_as_given = all(s.evaluate_every == self._given[k].evaluate_every for k, s in self.variants.items())
         is_earlier = cache.was_begun_as_written(also_before_format_6=is_as_given)
         self._experiments = Experiments(self.block, self._on_grid, fits_lengths=not is_earlier)
         if is_earlier:
-            warn_of_faults(f"search of regimes in {cache.shown}", self._earlier_faults(findings.values()))
+            warn_of_faults(f"search of regimes in {cache.shown}", self._legacy_faults(findings.values()))
         else:
             for found in findings.values():
                 hold_out(self.block, found)
         self.result = RegimesResult(self.name, self.block, on_grid=self._on_grid)
-        earlier = EarlierTrials(cache) if is_earlier else None
+        earlier = LegacyTrials(cache) if is_earlier else None
         watches = {label: self._watch_variant(label) for label in findings}
         report_start(cache.shown)
 
@@ -291,7 +291,7 @@ class Regimes:
             self.findings[label] = self.findings.pop(label)
         cache.tidy()
 
-    def _earlier_faults(self, findings: Iterable[Finding]) -> Iterator[str]:
+    def _legacy_faults(self, findings: Iterable[Finding]) -> Iterator[str]:
         for found in findings:
             simulation = found.simulation
             if reads_test_set(self.block, simulation) and not found.has_optimum:
@@ -451,7 +451,7 @@ class Regimes:
 
     # ---- searching -------------------------------------------------------------------------------------------
 
-    def _ready(self, label: str, simulation: Simulation) -> Finding:
+    def _prepared(self, label: str, simulation: Simulation) -> Finding:
         """Check a variant's data, and compute what theory predicts for them."""
         with self._name_in_errors(label):
             shares_N = require_examples(self.block, simulation)

@@ -19,7 +19,7 @@ from raysim._jobs.runner import current_runner
 from raysim._report import run_scoring
 from raysim.privacy.noise_calibration import plans_noise
 
-from ..legacy.probes import EarlierTrials
+from ..legacy.probes import LegacyTrials
 from ..legacy.searches import is_declared_later
 from ..search.adaptive import AdaptiveSearch
 from ..search.axes import Axis, log_position
@@ -56,7 +56,7 @@ class TrialRunner:
     make: Callable[[float, Point, int, int], Simulation]
     run_all: Callable[[Sequence[Simulation]], list[pd.DataFrame]]
     measure: Measure
-    earlier: EarlierTrials | None = None
+    earlier: LegacyTrials | None = None
 
     def trials(self, value: float, points: Sequence[Point], seeds: Sequence[int], rounds: int) -> list[Trial]:
         """Return a trial for each of these settings."""
@@ -309,7 +309,7 @@ class AxisSearch:
             max_trials=count,
             limit=self._limit,
             rounds=rounds,
-            stored=self._earlier_trials(value),
+            stored=self._legacy_trials(value),
         )
         if search.has_ended:
             self._runner.make(value, start, 0, 1)  # raises the reason
@@ -321,7 +321,7 @@ class AxisSearch:
             trials += self._runner.trials(value, [each.point for each in requests], self._seeds, rounds)
         return trials
 
-    def _earlier_trials(self, value: float) -> list[TrialRequest]:
+    def _legacy_trials(self, value: float) -> list[TrialRequest]:
         """The trials that an earlier release has run at a value, each with its longest runs."""
         if self._runner.earlier is None:
             return []

@@ -21,7 +21,7 @@ from raysim._jobs.study.caveats import on_stop_rules
 from raysim._jobs.study.run_length import describe_misfits
 from raysim._report.units import better
 
-from ..legacy.probes import EarlierTrials
+from ..legacy.probes import LegacyTrials
 from ..legacy.regimes_grid_search import GridSearch
 from ..search.coordinates import is_learning_rate
 from ..vectorised.stack_runs import Outcome
@@ -93,7 +93,7 @@ class VariantSearch:
     """
 
     def __init__(
-        self, found: Finding, experiments: Experiments, run_all: RunAll, earlier: EarlierTrials | None = None
+        self, found: Finding, experiments: Experiments, run_all: RunAll, earlier: LegacyTrials | None = None
     ) -> None:
         self._earlier = earlier
         self._missed: dict[float, list[Trial]] = {}

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from raysim._report import run_scoring
 
-from ..legacy.searches import is_earlier_search
+from ..legacy.searches import is_legacy_search
 from ..results.table import summary_table
 from ..storage.run_records import Run, group_by_trial
 from ..sweeps.sweep_config import FINALISTS, most_points
@@ -214,7 +214,7 @@ class StagedSearch:
             return
         further = definition.seeds[definition.block.seeds :]
         runs = [run for run in runs if run.trial >= 0 and not run.is_refinement]
-        state.is_earlier = is_earlier_search(runs)
+        state.is_earlier = is_legacy_search(runs)
         for trial, group in group_by_trial(runs).items():
             state.stored[trial] = {path: group[0].values[path] for path in definition.spaces}
             if has_same_budget and any(run.seed in further for run in group):

@@ -22,7 +22,7 @@ from raysim._experiment.storage.result_matching import CodeChange, DataChange, E
 from raysim._jobs.study.variants import StaleRuns
 from raysim._report.units import count_text
 
-from ..legacy import studies as earlier_studies, sweeps as earlier_sweeps
+from ..legacy import studies as legacy_studies, sweeps as legacy_sweeps
 from ..search import spaces
 from ..search.stages import StagedSearch
 from ..sweeps.definition import SweepDefinition
@@ -97,21 +97,21 @@ def match_stored_runs(
         ConfigError: a difference affects every run; the message has its path and both values.
     """
     definition = search.definition
-    earlier_studies.keep_lengths(definition, runs, folder)
+    legacy_studies.keep_lengths(definition, runs, folder)
     records = records or Records(definition)
     stored = StoredSweep(there, text, definition, folder)
-    changes = earlier_sweeps.without_misread(stored.changes(records.digests), stored, runs)
+    changes = legacy_sweeps.without_misread(stored.changes(records.digests), stored, runs)
     changes = [change for change in changes if not _is_overwritten(change, stored)]
-    changes = earlier_studies.without_evaluations(changes, runs)
+    changes = legacy_studies.without_evaluations(changes, runs)
     longer = _require_same(changes, stored)
     ended = [run for run in runs if run.status != "failed"]
     if stored.old is not None:
-        earlier_sweeps.warn_of_wrong_table(stored.old, [run for run in runs if run.trial >= 0], folder)
+        legacy_sweeps.warn_of_wrong_table(stored.old, [run for run in runs if run.trial >= 0], folder)
     if definition.uses_pbt or (stored.old and stored.old.uses_pbt):
         _require_same_pbt([*changes, *stored.block_changes()], ended, records, folder)
         return None
-    is_reranked = earlier_sweeps.warn_of_other_metric(stored)
-    ended = earlier_sweeps.with_records(ended, stored, changes, records.digests)
+    is_reranked = legacy_sweeps.warn_of_other_metric(stored)
+    ended = legacy_sweeps.with_records(ended, stored, changes, records.digests)
     ranks_alike = stored.ranks_alike() and not is_reranked
     if not (changes or is_reranked) and stored.searches_alike():
         search.restore_trials(runs, stored.has_same_budget())
@@ -272,7 +272,7 @@ def _renumber_runs(runs: list[Run], search: StagedSearch, records: Records, rank
     }
     counting = [run for run in placed.values() if run.status != "stopped" or run.trial in whole]
     counting = [
-        run for run in counting if not earlier_sweeps.was_stopped_blindly(run, definition.block.metric)
+        run for run in counting if not legacy_sweeps.was_stopped_blindly(run, definition.block.metric)
     ]
     return [*counting, *(replace(run, trial=-1 - i) for i, run in enumerate(aside.values()))]
 

@@ -44,7 +44,7 @@ from raysim._report.job_events import PhaseChanged, Planned, RunsEnded
 from raysim._report.tables import has_diverged
 
 from ..legacy.released_fields import OF_FORMAT_1, OF_FORMAT_2, written_then
-from ..legacy.runs import EarlierRuns
+from ..legacy.runs import LegacyRuns
 from ..vectorised.eligibility import stackable_groups
 from ..vectorised.stack_runs import Outcome, PlannedRun, Store, metrics_of, run_stack
 from .sweep_folder import IN_DATA_LINE, OWNERS
@@ -94,7 +94,7 @@ class RunCache:
         self._others: dict[str, list[Path]] | None = None
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
         self.shown = shown or folder
-        self._earlier = EarlierRuns(f"The folder {self.shown}")
+        self._earlier = LegacyRuns(f"The folder {self.shown}")
         self._has_warned = False
         if self.folder is None:
             return

@@ -17,7 +17,7 @@ from raysim._jobs.searches import Search
 from raysim._jobs.study.measured_columns import USUAL_COLUMNS, find_unmeasured, runs_locally
 from raysim._report.run_scoring import rows_of, target_of
 
-from ..legacy.runs import warn_of_earlier
+from ..legacy.runs import warn_of_legacy_runs
 from ..results.progress import log_runs
 from ..search import spaces
 from ..search.stages import Proposal
@@ -61,7 +61,7 @@ def _run(sweep: OpenSweep, runner: Runner) -> None:
                 report_warning(WarningRecord.of(text, UnusedFieldWarning))
             for text in filter(None, (*metric_warnings(definition), describe_substitution(definition))):
                 report_warning(WarningRecord.of(text, ResultWarning))
-            warn_of_earlier(definition, sweep.runs)
+            warn_of_legacy_runs(definition, sweep.runs)
             if sweep.route_on(hardware) == "tune":
                 _run_in_tune(sweep, runner)
             else:

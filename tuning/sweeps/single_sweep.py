@@ -35,7 +35,7 @@ from raysim._report import formatted_table
 from raysim._report.formatted_table import Format
 from raysim._report.job_report import JobReport
 
-from ..legacy.searches import with_earlier_fields
+from ..legacy.searches import with_legacy_fields
 from ..legacy.studies import keep_lengths
 from ..legacy.sweeps import warn_of_wrong_table
 from ..results import table as tables
@@ -274,7 +274,7 @@ class Sweep:
     def keep_earlier_fields(self) -> None:
         """Leave out the hyper-parameters that were not tuned yet when an earlier release began this sweep."""
         if self.folder is not None:
-            self.definition = with_earlier_fields(self.search.definition, self.folder)
+            self.definition = with_legacy_fields(self.search.definition, self.folder)
 
     def read_runs(self) -> None:
         """Take those runs from the folder that count in this sweep, and change nothing there."""

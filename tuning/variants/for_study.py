@@ -26,7 +26,7 @@ from raysim._report.columns import may_be_of_probe
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.headline_metric import intended_column
 
-from ..legacy.studies import earlier_spaces, with_earlier_trials, wrong_fields
+from ..legacy.studies import legacy_spaces, with_legacy_trials, wrong_fields
 from ..results.best import Best, NoBest, end_at
 from ..search.spaces import Listed
 from ..storage.sweep_folder import Folder
@@ -110,15 +110,15 @@ class StudyTuning:
             block.search == "adaptive" and isinstance(tune["over"], Mapping)
         )
 
-    def begun_earlier(self, folder: Path | str, labels: Sequence[str]) -> dict[str, dict[str, Any]]:
+    def begun_by_legacy_release(self, folder: Path | str, labels: Sequence[str]) -> dict[str, dict[str, Any]]:
         """Return the spaces of each variant whose tuning in a folder was begun by a release up to 0.6."""
-        found = {label: earlier_spaces(inside(folder, slug)) for label, slug in slugs(list(labels)).items()}
+        found = {label: legacy_spaces(inside(folder, slug)) for label, slug in slugs(list(labels)).items()}
         return {label: spaces for label, spaces in found.items() if spaces is not None}
 
     def prepare(
         self, variants: Mapping[str, Simulation], earlier: Mapping[str, dict[str, Any]] | None = None
     ) -> None:
-        """Decide what is tuned, for experiments that are within the budget; see ``begun_earlier`` for the rest."""
+        """Decide what is tuned, for experiments within the budget; see ``begun_by_legacy_release`` for the rest."""
         self._given = dict(variants)
         self._earlier = earlier or {}
         self._block = self._with_measure(self._written)
@@ -184,7 +184,7 @@ class StudyTuning:
         self.sweep = VariantSweep(self._name, made, folder, self._grid)
         for label, found in self.sweep.variants.items():
             if found.folder and resumes and not self._has_trials:
-                found.definition = with_earlier_trials(made[label], found.folder)
+                found.definition = with_legacy_trials(made[label], found.folder)
             if resumes:
                 found.keep_earlier_fields()
         self.report = TuningReport(

@@ -160,7 +160,7 @@ class VariantSweep:
 
         ``tell`` applies unless the sweep is part of a running job. ``tally`` has no effect.
         """
-        self._require_room(resume, fresh)
+        self._require_capacity(resume, fresh)
         if resume:
             for each in self.variants.values():
                 each.keep_earlier_fields()
@@ -183,7 +183,7 @@ class VariantSweep:
             yield {label: search_of(each) for label, each in opened.items()}
         self._write_results()
 
-    def _require_room(self, resume: bool, fresh: bool) -> None:
+    def _require_capacity(self, resume: bool, fresh: bool) -> None:
         if self.folder is None:
             return
         if not self.exists:

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import torch
 
-from raysim._clients.backends import FORMS
+from raysim._clients.backends import BACKENDS
 from raysim._core.client_kinds import ModelWithKinds
 from raysim._core.common.equality import same
 from raysim._core.optimizer_calls import (
@@ -133,7 +133,7 @@ def _unsupported_values(simulation: Simulation) -> Iterator[str]:
     """Yield a reason for each part that a stack cannot have."""
     if simulation.placement.actors:
         yield f"placement.actors is {simulation.placement.actors}: vectorised runs share one process"
-    shared = [name for name, form in FORMS.items() if form.shared_by_trials]
+    shared = [name for name, backend in BACKENDS.items() if backend.shared_by_trials]
     if simulation.execution.form not in ("auto", *shared):
         yield f"execution.backend is {simulation.execution.form}"
     if not _stacks(simulation.rule):

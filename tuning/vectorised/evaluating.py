@@ -13,7 +13,7 @@ from raysim._clients.datasets.evaluation_sets import chunks
 from raysim._clients.hardware import threads
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.neural_network.linear_chain import loss_and_gradient
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._core.gpu_arithmetic import gpu_arithmetic
 
 MODELS = 32  # models evaluated at once; more are no faster and take more memory
@@ -24,34 +24,34 @@ Sums = tuple[float, float | None, int]
 
 
 @torch.no_grad()
-def evaluate_models(host: Host, x_TP: Tensor, part: str, apart: bool = False) -> list[list[Sums]]:
+def evaluate_models(worker: ClientWorker, x_TP: Tensor, part: str, apart: bool = False) -> list[list[Sums]]:
     """Return for each model the sums of each chunk. With ``apart``, no bit depends on the other models."""
     if apart and len(x_TP) > 1 and all(torch.equal(x_TP[0], x_P) for x_P in x_TP[1:]):  # as before round 1
-        return evaluate_models(host, x_TP[:1], part, apart) * len(x_TP)
-    x_TP = x_TP.to(host.device)
-    numbers = chunks(host.dataset, host.examples.shards, part)
-    if host.network.chain is None:  # activations of many networks at once may be gigabytes
-        return [host.evaluate(x_P.clone(), numbers, part) for x_P in x_TP]
+        return evaluate_models(worker, x_TP[:1], part, apart) * len(x_TP)
+    x_TP = x_TP.to(worker.device)
+    numbers = chunks(worker.dataset, worker.examples.shards, part)
+    if worker.network.chain is None:  # activations of many networks at once may be gigabytes
+        return [worker.evaluate(x_P.clone(), numbers, part) for x_P in x_TP]
     measure_of = _measure_apart if apart else _measure_together
     results: list[list[Sums]] = []
-    with gpu_arithmetic(host.device, host.arithmetic):
+    with gpu_arithmetic(worker.device, worker.arithmetic):
         for models in x_TP.split(MODELS):
-            pieces = _by_chunk(host, numbers, part, measure_of(host.network, models))
+            pieces = _by_chunk(worker, numbers, part, measure_of(worker.network, models))
             results += [list(of_trial) for of_trial in zip(*pieces, strict=True)]
     return results
 
 
 def _by_chunk(
-    host: Host, numbers: list[int], part: str, measure: Callable[[Tensor, Tensor], Any]
+    worker: ClientWorker, numbers: list[int], part: str, measure: Callable[[Tensor, Tensor], Any]
 ) -> list[Any]:
-    """As ``Host.by_examples``, on all cores. Of a set that is not in memory, each holds one chunk at a time."""
+    """As ``ClientWorker.by_examples``, on all cores. Of a set that is not in memory, each holds one chunk at a time."""
     cores = min(threads.for_clients(), len(numbers))
-    if cores < 2 or host.device.type != "cpu":
-        return host.by_examples(numbers, part, measure)
-    at_once = len(numbers) if isinstance(host.measured.of(part)[0], Tensor) else cores
+    if cores < 2 or worker.device.type != "cpu":
+        return worker.by_examples(numbers, part, measure)
+    at_once = len(numbers) if isinstance(worker.measured.of(part)[0], Tensor) else cores
     pieces = []
     for first in range(0, len(numbers), at_once):
-        read = [host.measured.chunk(part, c) for c in numbers[first : first + at_once]]
+        read = [worker.measured.chunk(part, c) for c in numbers[first : first + at_once]]
         pieces += threads.run_jobs([functools.partial(measure, *chunk) for chunk in read], cores)
     return pieces
 

@@ -30,7 +30,7 @@ from raysim._experiment.storage.manifest import CheckpointError
 
 from .evaluating import evaluate_models
 from .merge_hyperparameters import NotStackable
-from .stack import StackedHost
+from .stack import VectorisedWorker
 from .trial import Measured, Request, StackMember
 from .user_rules import Guard, is_guarded
 
@@ -42,7 +42,7 @@ class Lockstep:
     """Trials that train as one stack. Their initial model is evaluated at once.
 
     Args:
-        ready: the first trial's experiment.
+        prepared: the first trial's experiment.
         simulations: experiments that differ only in numbers.
         block: rows in a block.
         plan: returns the cohort of a round.
@@ -57,30 +57,32 @@ class Lockstep:
 
     def __init__(
         self,
-        ready: Prepared,
+        prepared: Prepared,
         simulations: Sequence[Simulation],
         block: int,
         plan: Callable[[int], RoundPlan],
         is_divisible: bool = False,
     ) -> None:
         optimizers = [simulation.local.optimizer for simulation in simulations]
-        self._host = StackedHost(ready.setup, ready.device, optimizers, block, is_divisible)
-        if not self._host.host.form.stacks:
+        self._worker = VectorisedWorker(prepared.setup, prepared.device, optimizers, block, is_divisible)
+        if not self._worker.worker.backend.stacks:
             raise NotStackable("its network trains one client after the other on this device")
         self._guard = None
         if is_guarded(simulations[0].rule):
-            self._host.guarded_block = ready.block
-            self._guard = Guard(simulations, self._host.rows, ready.P)
-        self._ready = replace(ready, block=block)
+            self._worker.guarded_block = prepared.block
+            self._guard = Guard(simulations, self._worker.rows, prepared.P)
+        self._prepared = replace(prepared, block=block)
         self.trials = [
-            StackMember(replace(self._ready, simulation=s), i, Server(ready.initial()), plan, self._host)
+            StackMember(
+                replace(self._prepared, simulation=s), i, Server(prepared.initial()), plan, self._worker
+            )
             for i, s in enumerate(simulations)
         ]
         self.round = 0
         self._has_own_code = global_generators.has_own_code(list(simulations))
         groups = [[trial] for trial in self.trials] if is_divisible else [self.trials]
         self._auditors = [
-            (group, Auditor(replace(self._ready, simulation=simulations[group[0].number]), len(group)))
+            (group, Auditor(replace(self._prepared, simulation=simulations[group[0].number]), len(group)))
             for group in groups
         ]
         self._audit(self.trials)
@@ -89,7 +91,7 @@ class Lockstep:
     @property
     def over(self) -> bool:
         """True if no trial has rounds left."""
-        return self.round >= self._ready.simulation.rounds or all(trial.over for trial in self.trials)
+        return self.round >= self._prepared.simulation.rounds or all(trial.over for trial in self.trials)
 
     @torch_defaults()
     def advance(
@@ -107,7 +109,7 @@ class Lockstep:
                 while self.round < until and not self.over:
                     live = [t for t in self.trials if not t.over]
                     begin = time.perf_counter()
-                    _run_round(self._host, live, pool, self._check_rule)
+                    _run_round(self._worker, live, pool, self._check_rule)
                     if self._has_own_code and global_generators.state() != undrawn:
                         raise NotStackable(
                             "a component draws from a global random generator, which each run seeds"
@@ -118,12 +120,12 @@ class Lockstep:
                     self._evaluate(due)
                     self.round += 1
                     if watch:
-                        watch(self.round / self._ready.simulation.rounds)
+                        watch(self.round / self._prepared.simulation.rounds)
                     if pauses():
                         break
             except BaseException:
                 for trial in self.trials:  # the pool waits for their threads
-                    trial.fleet.close()
+                    trial.worker_group.close()
                 raise
         self._check_rule(is_thorough=True)
 
@@ -133,15 +135,15 @@ class Lockstep:
 
     def release(self) -> None:
         """Free the memory for training. The trials refer to each other, so they are collected only much later."""
-        self._host.host.release()
+        self._worker.worker.release()
 
     def save(self, root: Path) -> None:
         """Write a checkpoint for each trial into a folder. The first has the rows of all trials' clients."""
 
         def save_rows(folder: Path) -> int:
-            return checkpoint.save_rows(self._host.rows, folder / "rows-0.safetensors")
+            return checkpoint.save_rows(self._worker.rows, folder / "rows-0.safetensors")
 
-        rounding = {name: getattr(self._host.host.network.facts, name) for name in _ROUNDING}
+        rounding = {name: getattr(self._worker.worker.network.facts, name) for name in _ROUNDING}
         for trial in self.trials:
             place = root / str(trial.number)
             place.mkdir()
@@ -161,9 +163,9 @@ class Lockstep:
                 raise CheckpointError(f"{root} holds no complete checkpoint of this vectorised group.")
             if not trial.number:
                 checkpoint.load_rows(
-                    self._host.rows, saved.rows(), self._ready.shards.number * len(self.trials)
+                    self._worker.rows, saved.rows(), self._prepared.shards.number * len(self.trials)
                 )
-                self._host.set_facts(**{name: bool(saved.manifest.get(name)) for name in _ROUNDING})
+                self._worker.set_facts(**{name: bool(saved.manifest.get(name)) for name in _ROUNDING})
             trial.restore(saved)
         self.round = round
 
@@ -175,7 +177,7 @@ class Lockstep:
         @functools.cache
         def measure(part: str) -> list[Measured]:
             x_TP = torch.stack([whole_model(trial.server) for trial in trials])
-            by_model = evaluate_models(self._host.host, x_TP, part, apart=self._host.is_divisible)
+            by_model = evaluate_models(self._worker.worker, x_TP, part, apart=self._worker.is_divisible)
             return [pool_scores(sums) for sums in by_model]
 
         for i, trial in enumerate(trials):
@@ -189,14 +191,16 @@ class Lockstep:
     def _audit_group(self, auditor: Auditor, trials: list[StackMember]) -> None:
         """Audit the model of one of the trials that have come furthest, if that is due."""
         server = max((trial.server for trial in trials), key=lambda server: server.round)
-        look = functools.partial(find_fault, self._host.host)
+        look = functools.partial(find_fault, self._worker.worker)
         try:
             auditor.check(server, look, all(trial.over for trial in trials))
         except NeedsPlainCopies as error:
             raise NotStackable(f"an audit has failed ({error.state.plain.rstrip('.')})") from None
 
 
-def _run_round(host: StackedHost, live: list[StackMember], pool: Executor, check: Callable[[], None]) -> None:
+def _run_round(
+    worker: VectorisedWorker, live: list[StackMember], pool: Executor, check: Callable[[], None]
+) -> None:
     """Run a round of every trial, computing requests of the same kind together; ``check`` follows each turn."""
     pending = [(trial, trial.begin_round(pool)) for trial in live]
     while groups := _group_requests([(trial, request) for trial, request in pending if request is not None]):
@@ -205,9 +209,9 @@ def _run_round(host: StackedHost, live: list[StackMember], pool: Executor, check
             requests = [request for _, request in group]
             numbers = [trial.number for trial, _ in group]
             check()
-            answers = host.answers(requests, numbers)
+            replies = worker.replies(requests, numbers)
             check()
-            pending += [(trial, trial.resume_round(a)) for (trial, _), a in zip(group, answers, strict=True)]
+            pending += [(trial, trial.resume_round(a)) for (trial, _), a in zip(group, replies, strict=True)]
     check()
 
 

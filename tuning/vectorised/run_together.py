@@ -18,7 +18,7 @@ from typing import Any
 import pandas as pd
 
 from raysim import old_names
-from raysim._clients.backends import FORMS
+from raysim._clients.backends import BACKENDS
 from raysim._clients.backends.block_size import largest_block
 from raysim._clients.execution import suits_a_stack, usual_batch
 from raysim._clients.hardware.allocator import reusing_memory
@@ -80,8 +80,8 @@ def run_group(
         work.population.require_gain()
     with contextlib.closing(work), reusing_memory():
         train_to_end(work, first, folder)
-        if isinstance(work, StackRun) and work.population.ready.unused:
-            tell(work.population.ready.unused)
+        if isinstance(work, StackRun) and work.population.prepared.unused:
+            tell(work.population.prepared.unused)
         if len(simulations) == 1 and watch:
             watch(1.0)
         return [metrics_table(rows, is_personal(first)) for rows in work.curves]
@@ -169,39 +169,43 @@ class Population:
     def begin(self, first: int) -> Lockstep:
         """Return the stack of as many trials from this one on as fit into memory."""
         simulations = self.simulations[first : first + self._most()]
-        return Lockstep(self.ready, simulations, self._block(), self._plan, self._divisible)
+        return Lockstep(self.prepared, simulations, self._block(), self._plan, self._divisible)
 
     @functools.cached_property
-    def ready(self) -> Prepared:
-        """The first experiment, prepared in a form that stacks."""
+    def prepared(self) -> Prepared:
+        """The first experiment, prepared in a backend that stacks."""
         sim = self.simulations[0]
-        ready = prepare(sim, try_rule=find_rule_obstacle)
-        ready.require_step()
+        prepared = prepare(sim, try_rule=find_rule_obstacle)
+        prepared.require_step()
         # The clients of a single run may be too few for a stack, but here those of all trials share it.
-        chosen = ready.form == "loop" and sim.execution.form == "auto"
-        alone_on_gpu = ready.device != "cpu" and ready.block == 1 and not ready.network.loss.of_batch
-        if chosen and (alone_on_gpu or suits_a_stack(ready.network, usual_batch(ready.shards, sim.local))):
+        chosen = prepared.backend == "loop" and sim.execution.form == "auto"
+        alone_on_gpu = prepared.device != "cpu" and prepared.block == 1 and not prepared.network.loss.of_batch
+        if chosen and (
+            alone_on_gpu or suits_a_stack(prepared.network, usual_batch(prepared.shards, sim.local))
+        ):
             stacked = prepare(sim.replaced({"execution.form": "stacked"}), try_rule=find_rule_obstacle)
-            ready = replace(stacked, block=ready.block)  # a guarded rule gets the blocks of a single run
-        if not FORMS[ready.form].stacks:
+            prepared = replace(
+                stacked, block=prepared.block
+            )  # a guarded rule gets the blocks of a single run
+        if not BACKENDS[prepared.backend].stacks:
             raise NotStackable(
-                f"its network trains one client after the other (execution.backend is {ready.form})"
+                f"its network trains one client after the other (execution.backend is {prepared.backend})"
             )
-        require_agreement(self.simulations, ready.device)
-        return ready
+        require_agreement(self.simulations, prepared.device)
+        return prepared
 
     def _state(self) -> int:
         """Return the size of a row's optimiser state, in the trial where it is largest."""
-        x_P = self.ready.network.initial()
+        x_P = self.prepared.network.initial()
         return max(state_width(simulation.local.optimizer, x_P) for simulation in self.simulations)
 
     def _trial_bytes(self, simulation: Simulation) -> float:
         """Return the memory that a trial adds to a stack. The data and the block in training are shared."""
-        ready = replace(self.ready, simulation=simulation)
-        sizes = ready.sizes
+        prepared = replace(self.prepared, simulation=simulation)
+        sizes = prepared.sizes
         unused = simulation.rule.kept_rows - count_kept_rows(simulation.rule)
-        kept = ready.shards.number * (sizes.kept_client + sizes.maybe_kept - unused * sizes.model)
-        gathered = ready.cohort if simulation.rule.gathers else 0
+        kept = prepared.shards.number * (sizes.kept_client + sizes.maybe_kept - unused * sizes.model)
+        gathered = prepared.cohort if simulation.rule.gathers else 0
         return kept + (gathered + TRIAL_MODELS) * sizes.model
 
     @torch_defaults()
@@ -209,7 +213,7 @@ class Population:
         """Refuse trials that gain nothing from a stack: compiled loops train them row by row, and they keep many."""
         first = self.simulations[0]
         with threads(first.placement.threads):
-            is_alone = self.ready.form == "fused" and self._trial_bytes(first) > ALONE
+            is_alone = self.prepared.backend == "fused" and self._trial_bytes(first) > ALONE
         if is_alone:
             raise NotStackable("their clients keep so much that this is as fast, and needs less memory")
 
@@ -224,20 +228,20 @@ class Population:
 
     def _block(self) -> int:
         """The number of rows in a block: on a GPU, as many clients as in a run, for all trials if these fit."""
-        ready = self.ready
-        row = ready.P
+        prepared = self.prepared
+        row = prepared.P
         if not self._divisible:  # the largest state may be that of another trial
             row += self._state()
-        steps = int(self.simulations[0].local.steps_of(ready.shards.sizes_N).max(initial=0))
-        block = largest_block(row, ready.device, steps, ready.form)
-        if ready.device == "cpu":
+        steps = int(self.simulations[0].local.steps_of(prepared.shards.sizes_N).max(initial=0))
+        block = largest_block(row, prepared.device, steps, prepared.backend)
+        if prepared.device == "cpu":
             return block
         return max(block, min(len(self.simulations) * block, self.memory // (4 * row)))
 
     def _plan(self, round: int) -> RoundPlan:
         """The cohort of all trials, in one block that the stack divides itself."""
         if self._planned is None or self._planned.round != round:
-            self._planned = replace(self.ready, block=self.ready.cohort).plan(round)
+            self._planned = replace(self.prepared, block=self.prepared.cohort).plan(round)
         return self._planned
 
 

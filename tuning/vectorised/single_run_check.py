@@ -8,9 +8,9 @@ import re
 from collections.abc import Sequence
 from dataclasses import replace
 
-from raysim._clients.backends import FORMS
+from raysim._clients.backends import BACKENDS
 from raysim._coordinator.invariants.compare_runs import MODEL, Observed, clear_difference, nudge_model
-from raysim._coordinator.invariants.findings import own_parts, try_laws
+from raysim._coordinator.invariants.findings import check_invariants, own_parts
 from raysim._coordinator.invariants.invariants import Breach, describe_error, ignores_blocks
 from raysim._coordinator.invariants.small_experiment import (
     METHOD,
@@ -87,7 +87,9 @@ def _find_objection(specimen: Specimen, simulations: Sequence[Simulation], names
         return f"when runs of {names} are vectorised, {difference}{cure}"
     # A stack puts other clients into a block than a single run does.
     laws = {"blocks": ignores_blocks} if is_guarded(specimen.simulation.rule) else {}
-    return "".join(str(each).rstrip(".") for each in try_laws(specimen, laws) if each.status == "broken")
+    return "".join(
+        str(each).rstrip(".") for each in check_invariants(specimen, laws) if each.status == "broken"
+    )
 
 
 def _verdict_key(simulations: Sequence[Simulation], variables: SavedVariables) -> tuple[object, ...]:
@@ -136,16 +138,16 @@ def _difference(specimen: Specimen, simulations: Sequence[Simulation]) -> str:
     Raises:
         NotStackable: they cannot train together, or too few of them stay finite to tell.
     """
-    ready = specimen.ready
-    if not FORMS[ready.form].stacks:
+    prepared = specimen.prepared
+    if not BACKENDS[prepared.backend].stacks:
         try:
-            ready = specimen.prepare(specimen.simulation.replaced({"execution.form": "stacked"}))
+            prepared = specimen.prepare(specimen.simulation.replaced({"execution.form": "stacked"}))
         except ValueError:
             raise NotStackable("its network trains one client after the other") from None
-    together = functools.cache(functools.partial(_run_together, specimen, ready, simulations))
+    together = functools.cache(functools.partial(_run_together, specimen, prepared, simulations))
     compared = 0
     for place, sim in enumerate(simulations):
-        single = replace(ready, simulation=sim, setup=replace(ready.setup, local=sim.local))
+        single = replace(prepared, simulation=sim, setup=replace(prepared.setup, local=sim.local))
         alone = functools.cache(specimen.runner(single, MODEL.__eq__))
         if not alone(0)[MODEL].isfinite().all():
             continue
@@ -158,15 +160,15 @@ def _difference(specimen: Specimen, simulations: Sequence[Simulation]) -> str:
 
 
 def _run_together(
-    specimen: Specimen, ready: Prepared, simulations: Sequence[Simulation], start: int
+    specimen: Specimen, prepared: Prepared, simulations: Sequence[Simulation], start: int
 ) -> list[Observed]:
     specimen.variables.restore()
-    plan = functools.cache(replace(ready, block=ready.cohort).plan)
+    plan = functools.cache(replace(prepared, block=prepared.cohort).plan)
     seldom = [sim.replaced(evaluate_every=ROUNDS + 1, rounds=ROUNDS + 1) for sim in simulations]
-    stack = Lockstep(replace(ready, simulation=seldom[0]), seldom, 2 * len(seldom), plan)
-    x_P = nudge_model(ready.initial(), start)
+    stack = Lockstep(replace(prepared, simulation=seldom[0]), seldom, 2 * len(seldom), plan)
+    x_P = nudge_model(prepared.initial(), start)
     for trial in stack.trials:
         trial.coordinator.server = Server(x_P.clone())
     stack.advance(ROUNDS)
     stack.release()
-    return [{MODEL: ready.layout.trained(trial.server.x_P - x_P)} for trial in stack.trials]
+    return [{MODEL: prepared.layout.trained(trial.server.x_P - x_P)} for trial in stack.trials]

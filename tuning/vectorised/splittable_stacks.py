@@ -6,7 +6,7 @@ factored. And a number in which the trials differ becomes a column of float32.
 
 In a divisible stack each trial has its own blocks, sums, evaluations and audits. The trials share only what is derived
 from the data: cohorts, batches and the products of examples. That is all that compiled loops gain from a stack, since
-they train row by row. The other forms gain from larger tensors, so their stacks are never divisible.
+they train row by row. The other backends gain from larger tensors, so their stacks are never divisible.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ def is_divisible(simulations: Sequence[Simulation]) -> bool:
     with threads(simulations[0].placement.threads):
         blocks = set()
         for sim in simulations:
-            ready = prepare(sim, try_rule=find_rule_obstacle)
-            if ready.form != "fused" or ready.sizes.kept_client:
+            prepared = prepare(sim, try_rule=find_rule_obstacle)
+            if prepared.backend != "fused" or prepared.sizes.kept_client:
                 return False
-            blocks.add(ready.block)
+            blocks.add(prepared.block)
     return len(blocks) == 1 or not is_guarded(
         simulations[0].rule
     )  # such a rule gets the first trial's blocks

@@ -29,7 +29,7 @@ from raysim._clients.training.local_training import LocalStep
 from raysim._clients.training.per_layer_optimizer import with_layers
 from raysim._clients.training.per_row_hyperparameters import with_columns
 from raysim._clients.work_counts import Work
-from raysim._clients.worker import Host, Setup
+from raysim._clients.worker import ClientWorker, Setup
 from raysim._core.gpu_arithmetic import with_gpu_arithmetic
 from raysim._core.local_training import Local
 from raysim._core.optimizer import Optimizer
@@ -103,7 +103,7 @@ class StackedCohort(Cohort):
     """Some rows of a stack, which a client function treats as clients.
 
     Args:
-        host: data and memory of this process.
+        worker: data and memory of this process.
         stack: the stack's plan.
         begin: first of the rows.
         end: one past the last.
@@ -112,16 +112,22 @@ class StackedCohort(Cohort):
     """
 
     def __init__(
-        self, host: Host, stack: StackPlan, begin: int, end: int, request: Exchange, numbers: Numbers
+        self,
+        worker: ClientWorker,
+        stack: StackPlan,
+        begin: int,
+        end: int,
+        request: Exchange,
+        numbers: Numbers,
     ) -> None:
         a, b, first, last = stack.rectangle(begin, end)
         self.stack, self.clients, self.trials = stack, b - a, (first, last)
         self.request = request.with_values(map(self.value, request.values))
         """The exchange with the values for these rows."""
         self.merges_trials = len(stack.trials) > 1
-        state = ClientState(host.rows, stack.kept_ids[begin:end], request.measure)
+        state = ClientState(worker.rows, stack.kept_ids[begin:end], request.measure)
         super().__init__(
-            host,
+            worker,
             stack.rows,
             begin,
             end,
@@ -146,7 +152,7 @@ class StackedCohort(Cohort):
         """Return the size of each row's steps relative to their mean; None if no schedule counts steps."""
         if not any(map(counts_steps, rates)):
             return None
-        stretch, steps_C = self.host.examples.shards.stretch(self.host.local), self.steps_C[:: len(rates)]
+        stretch, steps_C = self.worker.examples.shards.stretch(self.worker.local), self.steps_C[:: len(rates)]
         each = [stretch.factors(rate, np.full(len(steps_C), self.round), steps_C) for rate in rates]
         return np.stack(each, 1).reshape(len(self), *each[0].shape[1:])
 
@@ -163,13 +169,13 @@ class StackedCohort(Cohort):
         """
         if self._others:
             raise NotStackable(f"the rule reads the local optimiser, whose {self._others} differs")
-        return with_columns(self.host.local, optimizer=self.step.optimizer)
+        return with_columns(self.worker.local, optimizer=self.step.optimizer)
 
     def batches(self, a: int, b: int) -> Batches:
         """Return this round's batches of rows a to b, which are the same in every trial."""
         T, begin, end = len(self.stack.trials), self.begin + a, self.begin + b
         first, last = begin // T, -(-end // T)
-        clients = self.host.batches(self.stack.base, first, last)
+        clients = self.worker.batches(self.stack.base, first, last)
         if T == 1:
             clients.trials = self.sharing
             clients.postponed = self.postponed
@@ -273,14 +279,14 @@ SHARING = 3
 """The trials for which a divisible stack of any size chooses its algorithms."""
 
 
-def _can_postpone(call: Exchange, host: Host, trials: int) -> bool:
+def _can_postpone(call: Exchange, worker: ClientWorker, trials: int) -> bool:
     """Return whether each of so many trials is to train on one core, beside others; the bits are the same.
 
     That spares the cores most of their waiting for each other. The client function must not read its result.
     """
     cores = threads.for_clients()
     busy = trials / (cores * math.ceil(trials / cores))
-    is_plain = is_plain_update(call.function) and may_sum(call, host)
+    is_plain = is_plain_update(call.function) and may_sum(call, worker)
     return (
         (is_plain or call.function in (local_update, proximal_update))
         and trials >= cores > 1
@@ -288,7 +294,7 @@ def _can_postpone(call: Exchange, host: Host, trials: int) -> bool:
     )
 
 
-class StackedHost:
+class VectorisedWorker:
     """The clients of all trials.
 
     Args:
@@ -307,9 +313,9 @@ class StackedHost:
         rows: int,
         is_divisible: bool = False,
     ) -> None:
-        self.setup, self.host = setup, Host(setup, device)
-        self.device, self.rows, self.arithmetic = self.host.device, self.host.rows, setup.arithmetic
-        self.optimizers = [with_layers(optimizer, self.host.layout.parameters) for optimizer in optimizers]
+        self.setup, self.worker = setup, ClientWorker(setup, device)
+        self.device, self.rows, self.arithmetic = self.worker.device, self.worker.rows, setup.arithmetic
+        self.optimizers = [with_layers(optimizer, self.worker.layout.parameters) for optimizer in optimizers]
         self.block = rows
         self.is_divisible = is_divisible
         self.guarded_block = 0
@@ -321,14 +327,14 @@ class StackedHost:
 
     def set_facts(self, **facts: bool) -> None:
         """Train with other ``NetworkFacts`` from now on."""
-        host = self.host
-        host.network.set_facts(replace(host.network.facts, **facts))
-        host.set_form(host.form_name)
+        worker = self.worker
+        worker.network.set_facts(replace(worker.network.facts, **facts))
+        worker.set_backend(worker.backend_name)
 
     # ---- calls -----------------------------------------------------------------------------------------------
 
     @with_gpu_arithmetic
-    def answers(self, calls: Sequence[Any], trials: Sequence[int]) -> list[Any]:
+    def replies(self, calls: Sequence[Any], trials: Sequence[int]) -> list[Any]:
         """Return the answers to requests of one kind, in order.
 
         Raises:
@@ -355,7 +361,7 @@ class StackedHost:
             np.concatenate([m.neighbour_E * T + t for m, t in every]),
             np.concatenate([m.weight_E for m, _ in every]),
         )
-        return [self.host.mix(name, mixing)] * len(calls)
+        return [self.worker.mix(name, mixing)] * len(calls)
 
     def _run_exchanges(self, calls: Sequence[Exchange], trials: Sequence[int]) -> list[Partial]:
         """Run the same exchange of several trials, block by block."""
@@ -369,7 +375,7 @@ class StackedHost:
             else:  # a function's own sum would mix the trials
                 as_rows = [replace(first, sums=False), *calls[1:]]
                 stacks = [self._blocks(as_rows, trials, first.plan, self.block)]
-            self._postponed = [] if _can_postpone(first, self.host, len(stacks)) else None
+            self._postponed = [] if _can_postpone(first, self.worker, len(stacks)) else None
             so_far: Sequence[Sums] = ()
             for so_far in zip(*stacks, strict=True):
                 self._finish_block(so_far)
@@ -404,22 +410,22 @@ class StackedHost:
             sums.add_totals()
 
     def _factors(self, call: Exchange) -> bool:
-        """Return whether the form would sum the updates of the middle block without rows."""
-        host = self.host
-        # A later exchange keeps the blocks of the first, whose gradients the form may still have.
-        is_later = call.number > 0 and not call.measure and host.network.facts.skips_padding
+        """Return whether the backend would sum the updates of the middle block without rows."""
+        worker = self.worker
+        # A later exchange keeps the blocks of the first, whose gradients the backend may still have.
+        is_later = call.number > 0 and not call.measure and worker.network.facts.skips_padding
         if (
-            not (may_sum(call, host) or is_later)
-            or host.form_name != "fused"
-            or not host.layout.plain
-            or host.local.keep_state
+            not (may_sum(call, worker) or is_later)
+            or worker.backend_name != "fused"
+            or not worker.layout.plain
+            or worker.local.keep_state
         ):
             return False
         bounds = StackPlan.of(call.plan, np.zeros(1, np.int64), APART * self.block, 1).rows.bounds.tolist()
         middle = len(bounds) // 2
-        batches = host.batches(call.plan, bounds[middle - 1], bounds[middle])
+        batches = worker.batches(call.plan, bounds[middle - 1], bounds[middle])
         batches.trials = len(self.optimizers)
-        return host.form.factors(batches, LocalStep.of(host.local, 0.0, self.device))
+        return worker.backend.factors(batches, LocalStep.of(worker.local, 0.0, self.device))
 
     def _blocks(
         self, calls: Sequence[Exchange], trials: Sequence[int], base: RoundPlan, rows: int
@@ -435,10 +441,10 @@ class StackedHost:
         return self._run_stack(request, self._stack_plan(base, np.array(trials), rows), numbers)
 
     def _run_stack(self, request: Exchange, plan: StackPlan, numbers: Numbers) -> Iterator[Sums]:
-        host, sums, T = self.host, Sums(plan, request.reduce, self.device), len(plan.trials)
+        worker, sums, T = self.worker, Sums(plan, request.reduce, self.device), len(plan.trials)
 
         def compute(begin: int, end: int) -> None:
-            cohort = StackedCohort(host, plan, begin, end, request, numbers)
+            cohort = StackedCohort(worker, plan, begin, end, request, numbers)
             cohort.postponed = self._postponed
             if self.is_divisible:
                 cohort.sharing = SHARING
@@ -452,16 +458,16 @@ class StackedHost:
         def trial(few: RoundPlan) -> ClientState:
             small = StackPlan.of(few, plan.trials, T * len(few.ids_C), plan.every)
             cohort = StackedCohort(
-                host, small, 0, len(small.rows.ids_C), replace(request, measure=True), numbers
+                worker, small, 0, len(small.rows.ids_C), replace(request, measure=True), numbers
             )
             run_block(cohort, self._lend_values(cohort.request), lambda *_: ())
             return cohort.state
 
         kind = memory_key(request)
-        clients = stack_size(host, kind, plan.base, trial)
+        clients = stack_size(worker, kind, plan.base, trial)
         most = clients and (lambda a, b: T * clients(a // T, -(-b // T)))
         for begin, end in itertools.pairwise(plan.rows.bounds.tolist()):
-            for _ in host.stacks.over(kind, begin, end, compute, most, together=T):
+            for _ in worker.stacks.over(kind, begin, end, compute, most, together=T):
                 pass
             yield sums
 

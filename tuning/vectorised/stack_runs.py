@@ -181,7 +181,7 @@ def run_all(
     """Run experiments in this process, those that differ only in numbers as one stack; return their metrics in order.
 
     Args:
-        simulations: the experiments. Different seeds form different stacks.
+        simulations: the experiments. Different seeds backend different stacks.
         tell: called with a message that says which experiments train together, and why others do not.
         watch: called with the share of the work that is done, from 0 to 1.
     """

@@ -20,7 +20,7 @@ from raysim._clients.datasets.evaluation_sets import TEST, EvalResults, chunks
 from raysim._clients.round_plan import RoundPlan, lr_of_round
 from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.rows.personal_layers import whole_model
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.audit.on_worker import Audit
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
@@ -74,14 +74,14 @@ Measured = tuple[float, float | None]
 class Stack(Protocol):
     """The clients of all trials; see ``stack.py``."""
 
-    host: Host
+    worker: ClientWorker
 
-    def answers(self, calls: Sequence[Any], trials: Sequence[int]) -> list[Any]:
+    def replies(self, calls: Sequence[Any], trials: Sequence[int]) -> list[Any]:
         """Return the answers to requests of one kind, in order."""
         ...
 
 
-class TrialFleet:
+class TrialWorkerGroup:
     """The clients of a trial as its coordinator sees them.
 
     During a round it forwards requests, and waits for the answers. Between rounds it asks the stack directly.
@@ -97,7 +97,7 @@ class TrialFleet:
         self._stack = stack
         self._number = number
         self.requests: SimpleQueue[Request | None] = SimpleQueue()
-        self.answers: SimpleQueue[Any] = SimpleQueue()
+        self.replies: SimpleQueue[Any] = SimpleQueue()
         self.closed = False
         self.in_round = False
         self.measured: Callable[[str], Measured] | None = None  # while its row of metrics is made
@@ -109,12 +109,12 @@ class TrialFleet:
 
     def _ask(self, request: Request) -> Any:
         if not self.in_round:
-            return self._stack.answers([request], [self._number])[0]
+            return self._stack.replies([request], [self._number])[0]
         if not self.closed:
             self.requests.put(request)
-            answer = self.answers.get()
+            reply = self.replies.get()
             if not self.closed:
-                return answer
+                return reply
         raise RuntimeError("the vectorised group has ended")
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
@@ -139,9 +139,9 @@ class TrialFleet:
         """Score a model on each example of a set; refuse during a round."""
         if self.in_round:
             raise NotStackable("the rule evaluates models")
-        host = self._stack.host
-        numbers = chunks(host.dataset, host.examples.shards, part)
-        return EvalResults.from_parts(host.scores(x_P, numbers, part, outputs))
+        worker = self._stack.worker
+        numbers = chunks(worker.dataset, worker.examples.shards, part)
+        return EvalResults.from_parts(worker.scores(x_P, numbers, part, outputs))
 
     def find_fault(self, audit: Audit, x_P: Tensor) -> str:
         """Return nothing, since the stack is audited as a whole."""
@@ -161,14 +161,14 @@ class TrialFleet:
     def close(self) -> None:
         """End the thread that waits for an answer."""
         self.closed = True
-        self.answers.put(None)
+        self.replies.put(None)
 
 
 class StackMember:
     """One experiment of a population.
 
     Args:
-        ready: the prepared experiment.
+        prepared: the prepared experiment.
         number: number of the trial.
         start: its own copy of the first server.
         plan: returns the cohort of a round without simulated time, which is the same in all trials.
@@ -176,20 +176,22 @@ class StackMember:
     """
 
     def __init__(
-        self, ready: Prepared, number: int, start: Server, plan: Callable[[int], RoundPlan], stack: Stack
+        self, prepared: Prepared, number: int, start: Server, plan: Callable[[int], RoundPlan], stack: Stack
     ) -> None:
         self.number = number
-        self.fleet = TrialFleet(stack, number)
+        self.worker_group = TrialWorkerGroup(stack, number)
         self._common_plan = plan
-        self.coordinator = Coordinator(ready, self.fleet, EventLog(_pass_warning))
+        self.coordinator = Coordinator(prepared, self.worker_group, EventLog(_pass_warning))
         self.coordinator.server = start
-        self.coordinator.rounds.ready = replace(ready, block=ready.cohort)  # the stack makes its own blocks
+        self.coordinator.rounds.prepared = replace(
+            prepared, block=prepared.cohort
+        )  # the stack makes its own blocks
         self.coordinator.rounds.recording = False
         self.diverged = False
         self._clients: Clients | Arrivals | None = None
         self._after: Future[Server] | None = None
-        warn_of_unread(ready.simulation)
-        Guarantee(ready).warn_of_measurements()
+        warn_of_unread(prepared.simulation)
+        Guarantee(prepared).warn_of_measurements()
 
     @property
     def server(self) -> Server:
@@ -203,9 +205,9 @@ class StackMember:
 
     def begin_round(self, threads: Executor) -> Request | None:
         """Start the next round; returns its first request to the clients, or None if the round has ended."""
-        self.fleet.in_round = True
+        self.worker_group.in_round = True
         self._after = threads.submit(self._step)
-        return self.fleet.requests.get()
+        return self.worker_group.requests.get()
 
     def _step(self) -> Server:
         try:
@@ -214,29 +216,29 @@ class StackMember:
         except NoMoreRounds as error:
             raise NotStackable(f"the clients run out ({str(error).rstrip('.')})") from None
         finally:
-            self.fleet.in_round = False
-            self.fleet.requests.put(None)
+            self.worker_group.in_round = False
+            self.worker_group.requests.put(None)
 
     def _next_clients(self) -> Clients | Arrivals:
         """Return the next cohort. In simulated time each trial has its own clock, and may count other clients."""
         run = self.coordinator
-        if run.ready.times:
+        if run.prepared.times:
             return run.clients()
         plan = self._common_plan(self.server.round)
-        lr = lr_of_round(run.simulation.local, run.ready.shards, plan.round)
+        lr = lr_of_round(run.simulation.local, run.prepared.shards, plan.round)
         return run.rounds.clients(replace(plan, lr=lr), self.server)
 
-    def resume_round(self, answer: Any) -> Request | None:
+    def resume_round(self, reply: Any) -> Request | None:
         """Answer the last request; returns the next one, or None if the round has ended."""
-        self.fleet.answers.put(answer)
-        return self.fleet.requests.get()
+        self.worker_group.replies.put(reply)
+        return self.worker_group.requests.get()
 
     def end_round(self, seconds: float) -> bool:
         """Count the round that has ended; returns whether the trial's model is to be evaluated."""
         assert self._after is not None
         after = self._after.result()
         assert self._clients is not None
-        check_training(self.coordinator.ready, self._clients, self.server, after)
+        check_training(self.coordinator.prepared, self._clients, self.server, after)
         verdict = self.coordinator.accept(after, self._clients, seconds)
         if verdict == "diverged":
             self.coordinator.diverge(self._clients)
@@ -249,9 +251,9 @@ class StackMember:
 
     def record_metrics(self, measured: Callable[[str], Measured]) -> None:
         """Record an evaluation of the model, given its loss and accuracy by the name of a set."""
-        self.fleet.measured = measured
+        self.worker_group.measured = measured
         self.coordinator.measure_model(self._clients)
-        self.fleet.measured = None
+        self.worker_group.measured = None
 
     def facts(self) -> dict[str, Any]:
         """Return what a checkpoint records besides the server."""

@@ -148,12 +148,12 @@ def room_for(bundles: list[Bundle], may_grow: bool = True) -> float:
     Of the machines that it may add, those with GPUs count for work on CPUs only if no others can hold it.
     """
     largest = bundles[0]
-    room = float(sum(each(largest, node) for node in nodes()))
+    capacity = float(sum(each(largest, node) for node in nodes()))
     most = growth() if may_grow else None
     if most:
         plain = replace(most, kinds=[kind for kind in most.kinds if not kind[0].get("GPU")])
-        room = max(room, (plain if plain.kinds and plain.holds(bundles) else most).room_for(largest))
-    return room / len(bundles)
+        capacity = max(capacity, (plain if plain.kinds and plain.holds(bundles) else most).room_for(largest))
+    return capacity / len(bundles)
 
 
 def holds(nodes: list[dict[str, float]], bundles: list[Bundle]) -> bool:

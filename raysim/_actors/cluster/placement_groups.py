@@ -97,8 +97,8 @@ def _require_same(placement: Placement) -> None:
     if not colon or not port.isdigit() or IN_JOB in os.environ:
         return
     joined = ray.get_runtime_context().gcs_address
-    joined_host, _, number = joined.rpartition(":")
-    if port != number or not _hosts(host) & _hosts(joined_host):
+    joined_worker, _, number = joined.rpartition(":")
+    if port != number or not _hosts(host) & _hosts(joined_worker):
         raise ConfigError(
             f"placement.address is {placement.address!r}, but this process has joined the Ray cluster at {joined}. "
             "Call ray.shutdown() first, use another process, or omit the address to stay on that cluster."
@@ -254,7 +254,7 @@ def reserve_actors(placement: Placement, tell: reservations.Tell) -> PlacementGr
     )
 
 
-def require_room(placement: Placement, needs: list[capacity.Bundle]) -> None:
+def require_capacity(placement: Placement, needs: list[capacity.Bundle]) -> None:
     """Refuse a run whose client actors, or whose one process, the cluster can never hold."""
     if placement.actors:
         reservations.require_possible(needs, lambda growth: _too_few(placement, growth))

@@ -54,7 +54,7 @@ def survey(address: str, storage: str | None = None) -> dict[str, Any]:
         }
         for node in alive
     }
-    names = answer_names(nodes)
+    names = reply_names(nodes)
     questions: dict[str, Question] = {id: {"machine": ["GPU" in node["has"]]} for id, node in nodes.items()}
     for id, node in nodes.items():
         if node["head"]:
@@ -71,13 +71,13 @@ def survey(address: str, storage: str | None = None) -> dict[str, Any]:
             node | answers[id].get("machine", {}) | {"error": answers[id]["errors"].get("machine")}
             for id, node in nodes.items()
         ],
-        "here": parse_answers(here.communicate(timeout=PATIENCE)[0]).get("machine", {}),
+        "here": parse_replies(here.communicate(timeout=PATIENCE)[0]).get("machine", {}),
         "autoscaler": next((a["autoscaler"] for a in answers.values() if a.get("autoscaler")), None),
         "storage": survey_storage(storage, names, answers, nodes) if storage else None,
     }
 
 
-def answer_names(nodes: Iterable[str]) -> dict[str, str]:
+def reply_names(nodes: Iterable[str]) -> dict[str, str]:
     """Return a unique file name for each node, all with the same prefix."""
     mark = secrets.token_hex(4)
     return {id: f"{mark}-{id}" for id in nodes}
@@ -136,7 +136,7 @@ def remote_task() -> Any:
 
 def _answer(call: Any) -> dict[str, Any]:
     try:
-        return parse_answers(ray.get(call, timeout=0.1))
+        return parse_replies(ray.get(call, timeout=0.1))
     except RayError as error:
         last = str(error).strip().splitlines()[-1:] or [type(error).__name__]
         return no_answer(f"no answer ({last[0].strip()})")
@@ -147,7 +147,7 @@ def no_answer(why: str) -> dict[str, Any]:
     return {"errors": {"machine": why, "storage": why}}
 
 
-def parse_answers(output: str) -> dict[str, Any]:
+def parse_replies(output: str) -> dict[str, Any]:
     """Return the answers that ``node_facts.py`` printed, or ``no_answer`` with the last line of its output."""
     lines = output.strip().splitlines()
     answers = next((line for line in lines if line.startswith("FOUND")), None)

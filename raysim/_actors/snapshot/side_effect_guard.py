@@ -200,5 +200,5 @@ def _watch_variables(values: dict[str, Any]) -> Iterator[None]:
 
 def _give_up(why: str) -> NoReturn:
     """An exception would let the run write to its folder."""
-    call_context.send_to_job(call_context.Answer(error=MustStay(why)))
+    call_context.send_to_job(call_context.Reply(error=MustStay(why)))
     os._exit(0)

@@ -51,7 +51,7 @@ class Snapshot:
         self.variables: Variables | None = None
         self.inputs: KeptInputs | None = None
         self.environment: dict[str, str] = {}
-        self.host = os.uname().nodename
+        self.worker = os.uname().nodename
         self.folder = ""
         with contextlib.suppress(FileNotFoundError):  # a notebook can outlive its working folder
             self.folder = os.getcwd()
@@ -259,7 +259,7 @@ def _join(snapshot: Snapshot, on_ray: bool) -> None:
 
 def _take_surroundings(job: _Job) -> None:
     snapshot = job.snapshot
-    is_near = snapshot.host == os.uname().nodename
+    is_near = snapshot.worker == os.uname().nodename
     sys.argv[:] = snapshot.arguments
     if is_near and os.path.isdir(snapshot.folder) and "_ray_pkg_" not in os.path.realpath("/proc/self/cwd"):
         os.chdir(snapshot.folder)  # but not out of a folder that Ray has uploaded

@@ -1,4 +1,4 @@
-"""Execution forms: one class for each way to compute local training. Their results agree within rounding.
+"""Backends: one class for each way to compute local training. Their results agree within rounding.
 
 backend.py        the interface, and the common path of training; gradients.py is its half that steps use
 local_step.py     one local step; gradient_accumulation.py takes its examples in several batches
@@ -10,12 +10,12 @@ compiled.py       all clients at once, compiled by ``torch.compile``
 dpsgd.py          DP-SGD: noise, and clipped gradients of single examples (``_clients/dpsgd``)
 user_training.py  one client after another, by the user's torch optimiser or training function
                   (``_clients/user_training``)
-plain_module.py   the same form for raysim's optimisers, if a network needs plain copies
+plain_module.py   the same backend for raysim's optimisers, if a network needs plain copies
 
-``_clients/execution.py`` chooses the form.
+``_clients/execution.py`` chooses the backend.
 """
 
-from raysim._clients.backends.backend import Form
+from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.compiled import Compiled
 from raysim._clients.backends.dpsgd import Private
 from raysim._clients.backends.fused import Fused
@@ -25,7 +25,7 @@ from raysim._clients.backends.plain_module import Plain
 from raysim._clients.backends.stacked import Stacked
 from raysim._clients.backends.user_training import Own
 
-FORMS: dict[str, type[Form]] = {
+BACKENDS: dict[str, type[Backend]] = {
     "loop": Loop,
     "stacked": Stacked,
     "inplace": InPlace,
@@ -33,6 +33,17 @@ FORMS: dict[str, type[Form]] = {
     "compiled": Compiled,
     "private": Private,
 }
-"""The forms by their names in ``Execution.form``. ``Local`` decides on ``Private``. "own" is ``Own`` or ``Plain``."""
+"""The backends by name. ``Local`` decides on ``Private``. "own" is ``Own`` or ``Plain``."""
 
-__all__ = ["FORMS", "Compiled", "Form", "Fused", "InPlace", "Loop", "Own", "Plain", "Private", "Stacked"]
+__all__ = [
+    "BACKENDS",
+    "Backend",
+    "Compiled",
+    "Fused",
+    "InPlace",
+    "Loop",
+    "Own",
+    "Plain",
+    "Private",
+    "Stacked",
+]

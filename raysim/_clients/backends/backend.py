@@ -1,4 +1,4 @@
-"""The interface of a form: a way to compute local training. All forms give the same numbers, within rounding."""
+"""The interface of a backend: a way to compute local training. All backends give the same numbers, within rounding."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from raysim._core.optimizer_calls import (
 )
 
 
-class Form(Gradients):
+class Backend(Gradients):
     """Computes gradients, and trains stacks of clients.
 
-    A form defines ``gradient``, ``value`` and ``input_gradient``, from which the common path takes any step. It may
+    A backend defines ``gradient``, ``value`` and ``input_gradient``, from which the common path takes any step. It may
     override ``train`` or ``train_steps`` with a faster path, for the steps of which ``is_fast`` holds.
 
     Args:
@@ -51,7 +51,7 @@ class Form(Gradients):
     shared_by_trials: ClassVar[bool] = False
     """True if the trials of a sweep can train in it as one stack."""
     fallback: ClassVar[str] = ""
-    """The form that takes its place after a ``refusal``, with a warning; "" if that is an error."""
+    """The backend that takes its place after a ``refusal``, with a warning; "" if that is an error."""
     fast_features: ClassVar[frozenset[str]] = frozenset()
     """The ``features`` that its fast path can do."""
 
@@ -63,7 +63,7 @@ class Form(Gradients):
 
     @classmethod
     def refusal(cls, network: NetworkFunction, device: str) -> str:
-        """Return why this form cannot train a network on "cpu" or "cuda", as a message; "" if it can."""
+        """Return why this backend cannot train a network on "cpu" or "cuda", as a message; "" if it can."""
         return ""
 
     def features(self, step: LocalStep, batches: Batches) -> set[str]:
@@ -98,7 +98,7 @@ class Form(Gradients):
     def unpadded_gradient(
         self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
     ) -> Tensor | None:
-        """Return the gradients on all examples of unequal clients; None if the form needs a padded batch for that.
+        """Return the gradients on all examples of unequal clients; None if the backend needs a padded batch for that.
 
         Args:
             at: the point, [P] or [C, P], without running statistics.
@@ -108,8 +108,8 @@ class Form(Gradients):
         """
         return None
 
-    def eager_form(self) -> Form:
-        """This form, or one that computes the same without compiling: for an optimiser that exists for one round."""
+    def eager_backend(self) -> Backend:
+        """This backend, or one that computes the same without compiling: for an optimiser that exists for one round."""
         return self
 
     @torch.no_grad()

@@ -9,7 +9,7 @@ import math
 
 import numpy as np
 
-from raysim._clients.backends import FORMS
+from raysim._clients.backends import BACKENDS
 from raysim._clients.round_plan import number_of_blocks
 
 # Bytes of parameters and optimiser state in a block on a CPU, measured by `raysim bench --blocks`. Smaller blocks pay
@@ -17,9 +17,9 @@ from raysim._clients.round_plan import number_of_blocks
 # MLPs with momentum ran at 0.6 of the speed of a block of 8.
 CPU_BLOCK_BYTES = 13 << 18
 CPU_BLOCK = 256  # rows at most: more run no faster
-# On a GPU a block has clients up to so many bytes: a step then takes the GPU longer than its launches take the host.
+# On a GPU a block has clients up to so many bytes: a step then takes the GPU longer than its launches take the worker.
 GPU_BLOCK_BYTES = 1 << 30
-GPU_BLOCK = 256  # however large they are; a host divides a block into stacks that fit into its GPU
+GPU_BLOCK = 256  # however large they are; a worker divides a block into stacks that fit into its GPU
 GPU_MOST = 1 << 14  # well below the 65,535 matrices or groups that some of CUDA's kernels take
 # A cohort worth splitting has a multiple of 4 blocks, so that 1, 2 or 4 actors share the work evenly.
 BLOCKS = 4
@@ -28,7 +28,7 @@ UNEVEN = 2  # factor of lost time, or of needless actors, from which a run gives
 
 
 def choose_block(
-    cohort: int, row: int, device: str, steps: int = 2, form: str = "inplace", most: int = GPU_BLOCK
+    cohort: int, row: int, device: str, steps: int = 2, backend: str = "inplace", most: int = GPU_BLOCK
 ) -> int:
     """Return how many clients a block has at most.
 
@@ -37,30 +37,32 @@ def choose_block(
         row: numbers in a client's parameters and optimiser state.
         device: "cpu" or "cuda".
         steps: local steps of the client that takes most.
-        form: execution form.
+        backend: backend.
         most: maximum number of clients whose batches fit into memory at once (``memory.clients_at_once``).
     """
-    if form == "own":
+    if backend == "own":
         return max(1, min(cohort // OWN_BLOCKS, cpu_block(row, 2, "loop")))
-    blocks = -(-cohort // largest_block(row, device, steps, form, most))
+    blocks = -(-cohort // largest_block(row, device, steps, backend, most))
     if device != "cuda" and cohort >= 4 * BLOCKS:
         blocks = -(-max(blocks, BLOCKS) // BLOCKS) * BLOCKS
     return -(-cohort // blocks)
 
 
-def largest_block(row: int, device: str, steps: int = 2, form: str = "inplace", most: int = GPU_BLOCK) -> int:
+def largest_block(
+    row: int, device: str, steps: int = 2, backend: str = "inplace", most: int = GPU_BLOCK
+) -> int:
     """Return how many clients a block has at most in a round of any size; arguments as for ``choose_block``."""
     if device == "cuda":
         return max(GPU_BLOCK, min(most, GPU_BLOCK_BYTES // (4 * row), GPU_MOST))
-    return max(1, min(most, cpu_block(row, steps, form)))
+    return max(1, min(most, cpu_block(row, steps, backend)))
 
 
-def cpu_block(row: int, steps: int, form: str = "inplace") -> int:
+def cpu_block(row: int, steps: int, backend: str = "inplace") -> int:
     """Return how many rows a block has on a CPU; arguments as for ``choose_block``.
 
     Rows that take a single step are written and read once at most, so four times as many fit.
     """
-    size = CPU_BLOCK_BYTES * max(FORMS[form].block_scale, 4 if steps == 1 else 1)
+    size = CPU_BLOCK_BYTES * max(BACKENDS[backend].block_scale, 4 if steps == 1 else 1)
     return max(1, min(CPU_BLOCK, size // (4 * row)))
 
 

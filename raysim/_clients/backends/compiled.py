@@ -1,4 +1,4 @@
-"""The form ``compiled``: the local training of a stack of clients, compiled by ``torch.compile``.
+"""The backend ``compiled``: the local training of a stack of clients, compiled by ``torch.compile``.
 
 Shapes are fixed, so that a run compiles once: every batch is padded to the batch size, a mask holds clients that have
 finished their steps, and long trainings run in equal chunks of at most ``UNROLL`` steps. An objective needs the
@@ -20,7 +20,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
-from raysim._clients.backends.backend import Form
+from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.local_step import BatchObjective
 from raysim._clients.backends.stacked import Stacked
 from raysim._clients.batches import Batches
@@ -69,8 +69,8 @@ class Compiled(Stacked):
             return lacks_triton()
         return ""
 
-    def eager_form(self) -> Form:
-        """The form ``stacked``."""
+    def eager_backend(self) -> Backend:
+        """The backend ``stacked``."""
         return Stacked(self.network, self.objective)
 
     def train_steps(
@@ -185,7 +185,7 @@ def _pad_batch(batch: Batch, rows: int) -> tuple[Tensor | None, ...]:
 
 
 def _steps(
-    form: Stacked,
+    backend: Stacked,
     optimizer: Optimizer,
     clip_norm: float | None,
     x_CP: Tensor,
@@ -202,7 +202,7 @@ def _steps(
         rows = {n: r.clone() for n, r in state.items()}
         added = None if term is None else Term(*term)
         step = LocalStep(optimizer, lrs[k % len(lrs)], term=added, clip_norm=clip_norm)
-        loss_C = BatchObjective(form, Batch(*parts), step).take_step(x, rows)
+        loss_C = BatchObjective(backend, Batch(*parts), step).take_step(x, rows)
         if active is not None:
             x = torch.where(active[k], x, x_CP)
             rows = {n: torch.where(active[k], r, state[n]) for n, r in rows.items()}

@@ -1,4 +1,4 @@
-"""The form ``private``: DP-SGD. The gradient of a ``Lot`` is clipped for each example, and has noise.
+"""The backend ``private``: DP-SGD. The gradient of a ``Lot`` is clipped for each example, and has noise.
 
 This is the one place where clients learn from their examples under ``Local.privacy``. Ordinary batches are the
 simulator's own measurements, and are computed as in ``loop``; ``Cohort.data`` does not hand them to rules.
@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.backend import Form
+from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.loop import Loop
 from raysim._clients.dpsgd.batches_and_noise import write_noise
 from raysim._clients.dpsgd.clipped_gradients import NUMBERS, TRIED, ClippedSums
@@ -35,7 +35,7 @@ class Private(Loop):
 
     def train(self, training: LocalTraining) -> Trained:
         """Train by ``gradient`` alone, without the loop's shortcut."""
-        return Form.train(self, training)
+        return Backend.train(self, training)
 
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """Draw a batch for each client; return its loss, which is not private, and its private gradient."""

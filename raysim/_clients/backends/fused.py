@@ -1,4 +1,4 @@
-"""The form ``fused``: small networks, client by client, in loops compiled by Numba.
+"""The backend ``fused``: small networks, client by client, in loops compiled by Numba.
 
 They are graphs of the layers in ``_clients/neural_network/tracing/stage_table.py``.
 
@@ -18,7 +18,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.backend import Form, mean_loss
+from raysim._clients.backends.backend import Backend, mean_loss
 from raysim._clients.backends.fused_formulas import (
     PLAIN,
     Formulas,
@@ -65,7 +65,7 @@ _NO_STAGES = (
 
 
 def stages_of(network: NetworkFunction, training: bool = True) -> Graph:
-    """Return the stages in which this form trains a network, or computes it outside training.
+    """Return the stages in which this backend trains a network, or computes it outside training.
 
     Raises:
         NoStages: it cannot; the message names the layer or the loss.
@@ -76,7 +76,7 @@ def stages_of(network: NetworkFunction, training: bool = True) -> Graph:
 
 
 def lacks(network: NetworkFunction) -> str:
-    """Return the reason why this form cannot train a network, for a message; "" if it can."""
+    """Return the reason why this backend cannot train a network, for a message; "" if it can."""
     try:
         stages_of(network)
     except NoStages as error:
@@ -93,11 +93,11 @@ def _outside_training(network: NetworkFunction) -> Graph | None:
     return None if any(isinstance(stage, Dropout) for stage in graph.stages) else graph
 
 
-class Fused(Form):
+class Fused(Backend):
     """Trains in compiled loops. Supports all optimisers that have a formula, with terms, pulls and clipping.
 
     The loops also take single gradients: for other optimisers, augmented images and rules that request gradients. Plain
-    perceptrons take these as in the form ``inplace``, and networks with an embedding as in ``loop``.
+    perceptrons take these as in the backend ``inplace``, and networks with an embedding as in ``loop``.
     """
 
     block_scale = 4  # one client at a time is in the cache, and every block costs some calls
@@ -167,7 +167,7 @@ class Fused(Form):
     def unpadded_gradient(
         self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
     ) -> Tensor | None:
-        """See ``Form``. For linear layers with little padding, torch's products are as fast."""
+        """See ``Backend``. For linear layers with little padding, torch's products are as fast."""
         if examples.shards.sharing:  # equal shares need no padding
             return None
         if weight_C is None and (kept_CP := self._kept.take(examples, ids_C, at)) is not None:
@@ -267,7 +267,7 @@ class Fused(Form):
         return Trained({"train_loss": torch.from_numpy(loss_C)}, torch.from_numpy(total_P))
 
     def factors(self, batches: Batches, step: LocalStep) -> bool:
-        """See ``Form``."""
+        """See ``Backend``."""
         return self._supports(batches, step) and self._plan_factors(batches, step) is not None
 
     def _plan_factors(

@@ -1,4 +1,4 @@
-"""Decide whether the form ``fused`` is the fastest for an experiment on a CPU, from sizes alone.
+"""Decide whether the backend ``fused`` is the fastest for an experiment on a CPU, from sizes alone.
 
 Times are counted in floating-point operations of one core. The constants were measured with ``raysim bench drawn`` and
 with larger networks.
@@ -39,7 +39,7 @@ REORDERING, CACHED, LOADING = 600, 1 << 16, 80
 
 
 def against_fused(network: NetworkFunction, local: Local, batch: float) -> str:
-    """Return the reason why another form is to train a network on a CPU in rounds of any length; "" if there is none.
+    """Return why another backend is to train a network on a CPU in rounds of any length; "" if there is none.
 
     Args:
         network: the network and its loss.
@@ -61,14 +61,14 @@ def against_fused(network: NetworkFunction, local: Local, batch: float) -> str:
 
 
 def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: float, otherwise: str) -> bool:
-    """Return whether a network is to train in the form ``fused`` on a CPU.
+    """Return whether a network is to train in the backend ``fused`` on a CPU.
 
     Args:
         network: the network and its loss.
         local: local training.
         batch: examples in a usual batch.
         passes: examples that pass through the network in a round.
-        otherwise: the form that would train it.
+        otherwise: the backend that would train it.
     """
     if otherwise == "inplace":  # which has no steps through torch's layers
         return 6 * network.P * passes >= COMPILED_FROM and not against_fused(network, local, batch)

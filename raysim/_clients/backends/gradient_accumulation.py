@@ -71,25 +71,27 @@ def _pieces(network: NetworkFunction, step: Batch) -> Iterator[_Piece]:
 
 
 def gradient(
-    form: Gradients, x_CP: Tensor, step: Batch, loss: BlockLoss | None = None
+    backend: Gradients, x_CP: Tensor, step: Batch, loss: BlockLoss | None = None
 ) -> tuple[Tensor, Tensor]:
-    """As ``Form.gradient``, batch by batch."""
+    """As ``Backend.gradient``, batch by batch."""
     if step.at_once is None:
-        return form.rule_gradient(x_CP, step, loss) if loss else form.gradient(x_CP, step)
-    S = form.network.statistics
+        return backend.rule_gradient(x_CP, step, loss) if loss else backend.gradient(x_CP, step)
+    S = backend.network.statistics
     loss_C = x_CP.new_zeros(len(x_CP))
     total_CP = torch.zeros_like(x_CP)
     x_CP = x_CP.clone() if S else x_CP  # each batch continues from the running statistics of the last
     unused: list[Any] | None = None
-    for batch, clients, rows, _, share_A1 in _pieces(form.network, step):
-        loss_A, grad_AP = gradient(form, x_CP[rows], batch, loss and loss.of(clients))
+    for batch, clients, rows, _, share_A1 in _pieces(backend.network, step):
+        loss_A, grad_AP = gradient(backend, x_CP[rows], batch, loss and loss.of(clients))
         if S:
             x_CP[rows, -S:] = grad_AP[:, -S:]
         loss_C[rows] += loss_A * share_A1[:, 0]
         total_CP[rows] += grad_AP.mul_(share_A1)
         del grad_AP  # before the next one is computed
-        unused = form.unused if unused is None else [u for u in unused if _still(u, clients, form.unused)]
-    form.unused = unused or []
+        unused = (
+            backend.unused if unused is None else [u for u in unused if _still(u, clients, backend.unused)]
+        )
+    backend.unused = unused or []
     if S:
         total_CP[:, -S:] = x_CP[:, -S:]
     return loss_C, total_CP
@@ -104,21 +106,21 @@ def _still(place: tuple[slice, slice], clients: list[int], unused: list[Any]) ->
     return (slice(row, row + 1), columns) in unused
 
 
-def value(form: Gradients, x_CP: Tensor, step: Batch, loss: BlockLoss | None = None) -> Tensor:
-    """As ``Form.value``, batch by batch."""
+def value(backend: Gradients, x_CP: Tensor, step: Batch, loss: BlockLoss | None = None) -> Tensor:
+    """As ``Backend.value``, batch by batch."""
     if step.at_once is None:
-        return form.rule_value(x_CP, step, loss) if loss else form.value(x_CP, step)
+        return backend.rule_value(x_CP, step, loss) if loss else backend.value(x_CP, step)
     loss_C = x_CP.new_zeros(len(x_CP))
-    for batch, clients, rows, _, share_A1 in _pieces(form.network, step):
-        loss_C[rows] += value(form, x_CP[rows], batch, loss and loss.of(clients)) * share_A1[:, 0]
+    for batch, clients, rows, _, share_A1 in _pieces(backend.network, step):
+        loss_C[rows] += value(backend, x_CP[rows], batch, loss and loss.of(clients)) * share_A1[:, 0]
     return loss_C
 
 
-def input_gradient(form: Gradients, x_CP: Tensor, step: Batch) -> Tensor:
-    """As ``Form.input_gradient``, batch by batch."""
+def input_gradient(backend: Gradients, x_CP: Tensor, step: Batch) -> Tensor:
+    """As ``Backend.input_gradient``, batch by batch."""
     if step.at_once is None:
-        return form.input_gradient(x_CP, step)
+        return backend.input_gradient(x_CP, step)
     grad_CB = torch.zeros_like(step.x_CB)
-    for batch, _, rows, places, _ in _pieces(form.network, step):
-        grad_CB[rows, places] = form.input_gradient(x_CP[rows], batch)
+    for batch, _, rows, places, _ in _pieces(backend.network, step):
+        grad_CB[rows, places] = backend.input_gradient(x_CP[rows], batch)
     return grad_CB

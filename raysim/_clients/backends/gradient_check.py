@@ -14,7 +14,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from raysim._clients.backends import Form, Loop
+from raysim._clients.backends import Backend, Loop
 from raysim._clients.batches import ShardedSet
 from raysim._clients.datasets.examples_on_disk import examples_of
 from raysim._clients.hardware.out_of_memory_retry import out_of_memory
@@ -69,8 +69,8 @@ def failure_on(
     return ""
 
 
-def can_stack(network: NetworkFunction, examples: ShardedSet, form: Form, target: str = "") -> bool:
-    """Return whether a network can train in a form that takes all clients at once; warn if it cannot.
+def can_stack(network: NetworkFunction, examples: ShardedSet, backend: Backend, target: str = "") -> bool:
+    """Return whether a network can train in a backend that takes all clients at once; warn if it cannot.
 
     Devices have kernels of their own, and some lack a batching rule. So the device that trains makes the final
     decision: a trial on a CPU for a GPU replaces the same functions as on the GPU, and ignores missing rules.
@@ -78,18 +78,18 @@ def can_stack(network: NetworkFunction, examples: ShardedSet, form: Form, target
     Args:
         network: the network and its loss.
         examples: the training set, of which the first examples of two clients are used.
-        form: the form, for the same network. "compiled" is tested without compiling.
+        backend: the backend, for the same network. "compiled" is tested without compiling.
         target: the kind of device that will train; that of the network by default.
     """
     here, autocast = network.target, network.autocast
     network.target = target or here
     try:
         with gpu_arithmetic(network.device, Arithmetic(deterministic=False)):
-            reason = disagreement(network, examples, form)
+            reason = disagreement(network, examples, backend)
             if autocast and reason is None:
                 # bfloat16 is too coarse to compare, so the trial only looks for errors.
                 network.autocast = False
-                reason = disagreement(network, examples, form)
+                reason = disagreement(network, examples, backend)
     except Exception as error:
         if not out_of_memory(error):  # a single client, which needs less, may still fit
             raise
@@ -106,7 +106,7 @@ def can_stack(network: NetworkFunction, examples: ShardedSet, form: Form, target
     return False
 
 
-def disagreement(network: NetworkFunction, examples: ShardedSet, form: Form) -> Obstacle | None:
+def disagreement(network: NetworkFunction, examples: ShardedSet, backend: Backend) -> Obstacle | None:
     """Return the reason why a network cannot train as a stack, for a warning; None if it can.
 
     With autocast, gradients are not compared with those of single clients.
@@ -115,7 +115,7 @@ def disagreement(network: NetworkFunction, examples: ShardedSet, form: Form) -> 
         return Obstacle(f"its parameter '{network.hooked[0]}' has a hook on its gradient")
     x_CP, batch = _two_clients(network, examples)
     alone = None if network.autocast else _Alone.of(network, x_CP, batch)
-    stack = functools.partial(_in_order, form, x_CP, batch)
+    stack = functools.partial(_in_order, backend, x_CP, batch)
     off = lambda order, got: alone and alone.distances(order, got)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -139,7 +139,7 @@ def disagreement(network: NetworkFunction, examples: ShardedSet, form: Form) -> 
         tested = replace(batch, key_C=None)  # outside training there is no such excuse
         alone = _Alone.of(network, x_CP, tested)
         with network.parameters.unknown(), contextlib.suppress(RuntimeError):
-            if alone.is_close(ORDERS[0], alone.distances(ORDERS[0], form.gradient(x_CP, tested))):
+            if alone.is_close(ORDERS[0], alone.distances(ORDERS[0], backend.gradient(x_CP, tested))):
                 return None
     return Obstacle("its gradients differ from those of a client alone")
 
@@ -197,7 +197,7 @@ def _two_clients(network: NetworkFunction, examples: ShardedSet) -> tuple[Tensor
     return x_2P, batch
 
 
-def _in_order(form: Form, x_2P: Tensor, batch: Batch, order: list[int]) -> tuple[Tensor, Tensor]:
+def _in_order(backend: Backend, x_2P: Tensor, batch: Batch, order: list[int]) -> tuple[Tensor, Tensor]:
     """Return losses and gradients of one of ``ORDERS``. The rows change places, since a copy may be large."""
 
     def swap() -> None:
@@ -206,7 +206,7 @@ def _in_order(form: Form, x_2P: Tensor, batch: Batch, order: list[int]) -> tuple
 
     swap()
     try:
-        return form.gradient(x_2P[: len(order)], batch.picked(torch.tensor(order)))
+        return backend.gradient(x_2P[: len(order)], batch.picked(torch.tensor(order)))
     finally:
         swap()
 

@@ -1,4 +1,4 @@
-"""The half of a form that the local step uses: losses and gradients of a stack of clients."""
+"""The half of a backend that the local step uses: losses and gradients of a stack of clients."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Gradients:
         raise NotImplementedError
 
     def rule_gradient(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> tuple[Tensor, Tensor]:
-        """As ``gradient``, of a rule's loss. Only the forms that ``form_for_loss`` returns have it."""
+        """As ``gradient``, of a rule's loss. Only the backends that ``backend_for_loss`` returns have it."""
         raise NotImplementedError
 
     def rule_value(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> Tensor:

@@ -1,6 +1,6 @@
-"""The form ``inplace``: chains of linear layers, whose backward pass writes into parameters or momentum directly.
+"""The backend ``inplace``: chains of linear layers, whose backward pass writes into parameters or momentum directly.
 
-See ``neural_network/linear_chain.py``. Together with ``fused``, it is the fastest form for such networks on a CPU.
+See ``neural_network/linear_chain.py``. Together with ``fused``, it is the fastest backend for such networks on a CPU.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from dataclasses import replace
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.backend import Form, mean_loss
+from raysim._clients.backends.backend import Backend, mean_loss
 from raysim._clients.batches import Batches
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.functional_call import NetworkFunction
@@ -23,12 +23,12 @@ from raysim._clients.training.row_arithmetic import add, is_one, is_zero
 from raysim._core.optimizer import Accumulation, Coefficient, Objective, Rows
 
 
-class InPlace(Form):
+class InPlace(Backend):
     """Accumulates gradients directly into the optimiser's tensors, without storing them.
 
     Args:
-        network: see ``Form``.
-        objective: see ``Form``.
+        network: see ``Backend``.
+        objective: see ``Backend``.
         chain: the network as a chain of linear layers, if it is no ``nn.Sequential``.
     """
 
@@ -41,7 +41,7 @@ class InPlace(Form):
     ) -> None:
         super().__init__(network, objective)
         chain = chain or network.chain
-        assert chain is not None  # ``choose_form`` has checked it
+        assert chain is not None  # ``choose_backend`` has checked it
         self.chain = chain
 
     @classmethod
@@ -78,7 +78,7 @@ class InPlace(Form):
 
     @torch.no_grad()
     def train(self, training: LocalTraining) -> Trained:
-        """As ``Form.train``, but sum single steps without rows, and compute updates without copying the start."""
+        """As ``Backend.train``, but sum single steps without rows, and compute updates without copying the start."""
         if trained := self.summed_steps(training):
             return trained
         common = training.change and training.begin.dim() == 1
@@ -90,7 +90,7 @@ class InPlace(Form):
     def train_steps(
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
     ) -> Tensor:
-        """Run steps in place if they begin by accumulating the gradient; otherwise use ``Form.train_steps``."""
+        """Run steps in place if they begin by accumulating the gradient; otherwise use ``Backend.train_steps``."""
         folds = step.term is None or not isinstance(step.term.scale, Tensor)
         if not (folds and self.is_fast(step, batches) and _accumulates(step, x_CP, state)):
             return super().train_steps(x_CP, state, batches, step, start_P)

@@ -1,7 +1,8 @@
 """One local step: the gradient of the batch, the rule's term, clipping, the optimiser's update, and the pull.
 
-All forms and all rules' gradients go through here. Only torch's own optimisers (``user_training/training_loop.py``) and
-the Numba loops (``_clients/numba_kernels/two_pass_steps.py``) have a copy, for the features that their forms list.
+All backends and all rules' gradients go through here. Only torch's own optimisers (``user_training/training_loop.py``)
+and the Numba loops (``_clients/numba_kernels/two_pass_steps.py``) have a copy, for the features that their backends
+list.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _ADDED = 1e-6  # to a gradient's norm, as in PyTorch
 
 
 def step_gradient(
-    form: Gradients, x_CP: Tensor, batch: Batch, step: LocalStep
+    backend: Gradients, x_CP: Tensor, batch: Batch, step: LocalStep
 ) -> tuple[Tensor, Tensor, Tensor | None]:
     """Compute the gradient that an optimiser gets at ``x_CP``.
 
@@ -40,8 +41,8 @@ def step_gradient(
         The loss without the term, [C]; the gradient, [C, P], which is zero for running statistics and which the next
         call may overwrite; and the running statistics after the batch, [C, S], or None if there are none.
     """
-    network = form.network
-    loss_C, grad_CP = gradient_accumulation.gradient(form, x_CP, batch, step.loss)
+    network = backend.network
+    loss_C, grad_CP = gradient_accumulation.gradient(backend, x_CP, batch, step.loss)
     after_CS = network.without_statistics(grad_CP)
     finish_gradient(step, [x_CP], [grad_CP], network.P - network.statistics)
     return loss_C, grad_CP, after_CS
@@ -119,12 +120,12 @@ class BatchObjective:
     """The clients' losses on one step's batch, as optimisers see them.
 
     Args:
-        form: computes them.
+        backend: computes them.
         batch: the step's examples.
         step: the local step, with its own learning rate.
     """
 
-    form: Gradients
+    backend: Gradients
     batch: Batch
     step: LocalStep
     loss_C: Tensor | None = None  # at the first point evaluated, without the term: this is reported
@@ -171,11 +172,11 @@ class BatchObjective:
     def value_and_grad(self, x_CP: Tensor) -> tuple[Tensor, Tensor]:
         """Loss [C] and gradient [C, P] at ``x_CP``."""
         self._count(1)
-        loss_C, grad_CP, after_CS = step_gradient(self.form, x_CP, self.batch, self.step)
+        loss_C, grad_CP, after_CS = step_gradient(self.backend, x_CP, self.batch, self.step)
         if self.loss_C is None:
             self.loss_C = loss_C
             self.after_CS = after_CS
-            self.skipped = self.form.without_gradient(*self.moving) if self.moving else ()
+            self.skipped = self.backend.without_gradient(*self.moving) if self.moving else ()
         if isinstance(self.batch, Lot):  # its loss is not private, so optimisers do not learn it
             return torch.full_like(loss_C, torch.nan), grad_CP
         return self._with_term(loss_C, x_CP), grad_CP
@@ -183,7 +184,9 @@ class BatchObjective:
     def value(self, x_CP: Tensor) -> Tensor:
         """Loss [C] at ``x_CP``."""
         self._count(FORWARD)
-        return self._with_term(gradient_accumulation.value(self.form, x_CP, self.batch, self.step.loss), x_CP)
+        return self._with_term(
+            gradient_accumulation.value(self.backend, x_CP, self.batch, self.step.loss), x_CP
+        )
 
     def key(self, purpose: str) -> Tensor:
         """A random key for each client, [C], for one purpose in this step."""
@@ -195,7 +198,7 @@ class BatchObjective:
         term = self.step.term
         if term is None:
             return loss_C
-        statistics = self.form.network.statistics
+        statistics = self.backend.network.statistics
         x_CT = x_CP[:, :-statistics] if statistics else x_CP
         return loss_C + (term.whole_value(x_CT) if self.step.optimizer.reads else term.value(x_CT))
 
@@ -204,7 +207,9 @@ class BatchObjective:
         if len(index_A) == len(self.batch.y_CB):
             return self
         passes = self.passes and (self.passes[0], self.passes[1][index_A])
-        some = BatchObjective(self.form, self.batch.picked(index_A), self.step.picked(index_A), passes=passes)
+        some = BatchObjective(
+            self.backend, self.batch.picked(index_A), self.step.picked(index_A), passes=passes
+        )
         if self.loss_C is None:
             self.picks.append((index_A, some))
         return some

@@ -1,4 +1,4 @@
-"""The form ``loop``: one client after the other, by autograd. The reference, and the usual form on CPUs."""
+"""The backend ``loop``: one client after the other, by autograd. The reference, and the usual backend on CPUs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.backend import Form, mean_loss
+from raysim._clients.backends.backend import Backend, mean_loss
 from raysim._clients.backends.client_batches import client_by_client
 from raysim._clients.backends.gradient_accumulation import batches_of
 from raysim._clients.backends.local_step import finish_step, skips_unused
@@ -26,7 +26,7 @@ from raysim._core.optimizer_calls import (
 )
 
 
-class Loop(Form):
+class Loop(Backend):
     """Trains clients one after the other."""
 
     stacks: ClassVar[bool] = False
@@ -178,7 +178,7 @@ class Loop(Form):
     def _gradient(self, x_CP: Tensor, batch: Batch, loss: BlockLoss | None) -> tuple[Tensor, Tensor]:
         network = self.network
         losses = []
-        key_C = network.ready_for(batch, alone=True)
+        key_C = network.prepared_for(batch, alone=True)
         grad_CP = self.gradient_rows(x_CP)
         self.unused = []  # a network may branch on its inputs
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
@@ -192,7 +192,7 @@ class Loop(Form):
     def value(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """A forward pass for each row."""
         network = self.network
-        key_C = self.network.ready_for(batch, alone=True)
+        key_C = self.network.prepared_for(batch, alone=True)
         losses = []
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
             with network.parameters.at(network.split_row(x_P)) as state:
@@ -203,7 +203,7 @@ class Loop(Form):
     def rule_value(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> Tensor:
         """Likewise for a rule's loss."""
         network = self.network
-        network.ready_for(batch, alone=True)
+        network.prepared_for(batch, alone=True)
         losses = []
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
             with network.parameters.at(network.split_row(x_P)) as state, loss.of_client(c) as loss_at:
@@ -213,7 +213,7 @@ class Loop(Form):
     def input_gradient(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Gradient of the sum of a client's losses: an example's loss does not depend on the others."""
         network = self.network
-        key_C = self.network.ready_for(batch, alone=True)
+        key_C = self.network.prepared_for(batch, alone=True)
         one_CB = self.each_once(batch)
 
         def of_client(c: int, x_P: Tensor) -> Tensor:

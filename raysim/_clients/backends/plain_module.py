@@ -1,4 +1,4 @@
-"""The form ``own`` with raysim's optimisers: each client takes all its steps on one plain copy of the network."""
+"""The backend ``own`` with raysim's optimisers: each client takes all its steps on one plain copy of the network."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import torch
 
-from raysim._clients.backends.backend import Form
+from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.loop import Loop
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.training.local_training import LocalTraining, Trained
@@ -30,7 +30,7 @@ class Plain(Loop):
         reports = []
         for c in range(len(training.x_CP)):
             with self._one_copy():
-                reports.append(Form.train(self, _of_client(training, c)).reports)
+                reports.append(Backend.train(self, _of_client(training, c)).reports)
         return training.build_result(
             {name: torch.cat([each[name] for each in reports]) for name in reports[0]}
         )

@@ -1,4 +1,4 @@
-"""The form ``stacked``: all clients at once, by ``vmap`` over flat vectors. For GPUs and general networks."""
+"""The backend ``stacked``: all clients at once, by ``vmap`` over flat vectors. For GPUs and general networks."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 from torch.func import grad, grad_and_value, vmap
 
-from raysim._clients.backends.backend import Form
+from raysim._clients.backends.backend import Backend
 from raysim._clients.neural_network.batch import Batch
 from raysim._clients.neural_network.layers.stacked_attention import leave_masks_unread
 from raysim._clients.neural_network.layers.stacked_functions import stackable
@@ -23,19 +23,19 @@ def _through_network(method: Callable[..., T]) -> Callable[..., T]:
     """Decorate a method that calls the network on a stack of clients."""
 
     @functools.wraps(method)
-    def run(form: Stacked, *given: Any) -> T:
+    def run(backend: Stacked, *given: Any) -> T:
         if torch.compiler.is_compiling():
-            return method(form, *given)
-        network = form.network
+            return method(backend, *given)
+        network = backend.network
         # On a CPU it is autograd that breaks recurrent layers into operations which vmap can batch.
         as_on_gpus = network.recurrent and method.__name__ in ("value", "outputs")
         with stackable(network.device, network.autocast, "cuda" if as_on_gpus else network.target):
-            return network.strictly(method, form, *given)
+            return network.strictly(method, backend, *given)
 
     return run
 
 
-class Stacked(Form):
+class Stacked(Backend):
     """Trains all clients of a stack at once."""
 
     shared_by_trials = True
@@ -47,7 +47,7 @@ class Stacked(Form):
     @_through_network
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """Return losses and gradients from one backward pass for all rows."""
-        key_C = self.network.ready_for(batch, alone=False)
+        key_C = self.network.prepared_for(batch, alone=False)
         batch = self._with_weights(batch)
         axes = _client_axes(batch, key_C)
         rows = (x_CP, batch.x_CB, batch.y_CB, batch.weight_CB, key_C)
@@ -63,7 +63,7 @@ class Stacked(Form):
     @torch.no_grad()
     def value(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Return the losses from one forward pass for all rows."""
-        key_C = self.network.ready_for(batch, alone=False)
+        key_C = self.network.prepared_for(batch, alone=False)
         batch = self._with_weights(batch)
         value = vmap(self._loss, in_dims=_client_axes(batch, key_C))
         return value(x_CP, batch.x_CB, batch.y_CB, batch.weight_CB, key_C)
@@ -71,7 +71,7 @@ class Stacked(Form):
     @_through_network
     def input_gradient(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Gradient of the sum of a client's losses: an example's loss does not depend on the others."""
-        key_C = self.network.ready_for(batch, alone=False)
+        key_C = self.network.prepared_for(batch, alone=False)
         one_CB = self.each_once(batch)
         gradient = vmap(grad(self._sum_at), in_dims=(0, 0, 0, 0, None if key_C is None else 0))
         return gradient(batch.x_CB, x_CP, batch.y_CB, one_CB, key_C)
@@ -86,7 +86,7 @@ class Stacked(Form):
     @torch.no_grad()
     def outputs(self, x_CP: Tensor, x_CB: Tensor) -> Tensor:
         """Return the outputs from one forward pass for all rows."""
-        self.network.ready_for(Batch(x_CB, x_CB), alone=False)
+        self.network.prepared_for(Batch(x_CB, x_CB), alone=False)
         return vmap(lambda x_P, x_B: self.network.outputs(self.network.split_row(x_P), x_B, None))(x_CP, x_CB)
 
     def _loss(

@@ -1,4 +1,4 @@
-"""Gradients of a rule's loss for all clients at once, and the choice of the form that computes such a loss."""
+"""Gradients of a rule's loss for all clients at once, and the choice of the backend that computes such a loss."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 from torch.func import vmap
 
-from raysim._clients.backends.backend import Form
+from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.loop import Loop
 from raysim._clients.backends.stacked import Stacked
 from raysim._clients.hardware.out_of_memory_retry import out_of_memory
@@ -24,15 +24,15 @@ LARGE = 1 << 16
 """Parameters of a perceptron from which a loop is faster on a CPU, since one client stays in the cache."""
 
 
-def form_for_loss(form: Form, clients: int) -> Form:
-    """Return the form that computes a rule's loss in a run's form. Those without autograd know only their own loss."""
-    if isinstance(form, Loop):
-        return form
-    network = form.network
+def backend_for_loss(backend: Backend, clients: int) -> Backend:
+    """Return the backend that computes a rule's loss, since those without autograd know only their built-in loss."""
+    if isinstance(backend, Loop):
+        return backend
+    network = backend.network
     pays = network.device.type != "cpu" or (clients >= FEWEST and network.P < LARGE)
-    if isinstance(form, Stacked) or (network.chain and pays):
-        return StackedLoss(network, form.objective)
-    return Loop(network, form.objective)
+    if isinstance(backend, Stacked) or (network.chain and pays):
+        return StackedLoss(network, backend.objective)
+    return Loop(network, backend.objective)
 
 
 class StackedLoss(Loop):
@@ -67,7 +67,7 @@ class StackedLoss(Loop):
 
     def _in_stacks(self, x_CP: Tensor, batch: Batch, loss: BlockLoss) -> tuple[Tensor, Tensor]:
         network = self.network
-        network.ready_for(batch, alone=False)
+        network.prepared_for(batch, alone=False)
         loss_C = x_CP.new_empty(len(x_CP))
         grad_CP = self.gradient_rows(x_CP)
         self.unused = []

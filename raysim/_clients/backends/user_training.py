@@ -1,4 +1,4 @@
-"""The form ``own``: one client after the other, by the user's own PyTorch code, on an ordinary module."""
+"""The backend ``own``: one client after the other, by the user's own PyTorch code, on an ordinary module."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ class Own(Loop):
             raise ConfigError(NOT_ON_ROWS)
         if (
             lacking := self.features(training.step, batches) - self.fast_features
-        ):  # this form has no common path
+        ):  # this backend has no common path
             raise ConfigError(
                 f"A torch optimiser or a training function cannot train with {', '.join(sorted(lacking))}. Use one of "
                 "raysim's optimisers."

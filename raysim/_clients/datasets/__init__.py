@@ -1,6 +1,6 @@
 """Where clients' examples are stored, and the order in which they are read.
 
-examples_on_disk.py  streams examples from a file or from host memory
+examples_on_disk.py  streams examples from a file or from worker memory
 file_array.py        an array that stays in a file; row_file.py reads its rows
 epoch_position.py    each client's place in its examples, if its steps go on across rounds
 lazy_permutation.py  random orders that are too long to store, or that last across rounds

@@ -32,7 +32,7 @@ class MeasuredSets:
     Args:
         dataset: the data set, which provides the test sets.
         examples: the training set, followed by the examples that clients hold out.
-        streamed: leave the test set in the host's memory, and send chunks to the device. Inputs in a file are always
+        streamed: leave the test set in the worker's memory, and send chunks to the device. Inputs in a file are always
             streamed.
     """
 

@@ -1,4 +1,4 @@
-"""The machine that a host computes on: its memory, threads, random generators and GPU.
+"""The machine that a worker computes on: its memory, threads, random generators and GPU.
 
 global_generators.py     seeds the random generators from which users' own parts may draw
 out_of_memory_retry.py   splits work into stacks that fit into memory; gpu_batch_size.py measures their size on a GPU

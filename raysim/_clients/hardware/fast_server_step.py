@@ -19,7 +19,7 @@ from raysim._clients.hardware.out_of_memory_retry import out_of_memory
 from raysim._clients.hardware.server_on_device import StateOnDevice, on_host
 from raysim._clients.hardware.threads import run_jobs
 from raysim._clients.optimizer_formulas import by_coordinate
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._core.gpu_arithmetic import gpu_arithmetic
 from raysim._core.machine import large_vectors
 from raysim._core.optimizer import Coefficient, Optimizer, Rows
@@ -106,46 +106,46 @@ class CoreStepper(Stepper):
 
 
 class DeviceStepper(CoreStepper):
-    """Steps on the GPU of a host in this process, where the model and the optimiser's state stay between rounds.
+    """Steps on the GPU of a worker in this process, where the model and the optimiser's state stay between rounds.
 
     Rules still see tensors on the CPU: a step uploads the pseudo-gradient, and downloads the new model.
 
     Args:
         threads: for steps on the CPU, once the GPU's memory has run out.
-        host: the clients' host.
+        worker: the clients' worker.
         keeps_model: False if the user's code may write to the global model, unseen by its copy on the GPU.
     """
 
-    def __init__(self, threads: int, host: Host, keeps_model: bool) -> None:
+    def __init__(self, threads: int, worker: ClientWorker, keeps_model: bool) -> None:
         super().__init__(threads)
-        self._host = host
+        self._worker = worker
         self._keeps_model = keeps_model
 
     def step(
         self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Mapping[str, Tensor], lr: float
     ) -> Stepped:
         """See ``Stepper``."""
-        host = self._host
-        if host.server.has_left or not _is_usual(optimizer, x_P, grad_P):
+        worker = self._worker
+        if worker.server.has_left or not _is_usual(optimizer, x_P, grad_P):
             return super().step(optimizer, x_P, grad_P, state, lr)
         for _ in range(2):  # the second time without the clients' buffers
             try:
-                with gpu_arithmetic(host.device, host.arithmetic):
+                with gpu_arithmetic(worker.device, worker.arithmetic):
                     return self._on_device(optimizer, x_P, grad_P, state, lr)
             except RuntimeError as error:
                 if not out_of_memory(error):
                     raise
-            host.release()
-        host.server.leave()
+            worker.release()
+        worker.server.leave()
         return super().step(optimizer, x_P, grad_P, state, lr)
 
     def _on_device(
         self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Mapping[str, Tensor], lr: float
     ) -> Stepped:
-        kept = self._host.server
+        kept = self._worker.server
 
         def copy_row(row: Tensor) -> Tensor:
-            return row.to(self._host.device, copy=True).unsqueeze(0)
+            return row.to(self._worker.device, copy=True).unsqueeze(0)
 
         x_1P = copy_row(kept.instead_of(x_P))
         before = _complete_state(

@@ -16,7 +16,7 @@ from raysim._clients.client_state import ClientState
 from raysim._clients.hardware import gpu_memory
 from raysim._clients.hardware.out_of_memory_retry import out_of_memory
 from raysim._clients.round_plan import RoundPlan, Tasks
-from raysim._clients.worker import DRAW, Host
+from raysim._clients.worker import DRAW, ClientWorker
 
 FEW = 4  # clients that are measured
 ROOM = 0.8  # share of the usable memory to plan with; the rest is for gaps between tensors
@@ -52,57 +52,61 @@ class MemoryCost(NamedTuple):
 
 
 def stack_size(
-    host: Host, kind: Hashable, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]
+    worker: ClientWorker, kind: Hashable, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]
 ) -> Callable[[int, int], int] | None:
     """Return the largest number of clients in a stack that begins at a and ends before b; None for any number.
 
     It depends neither on the round nor on the memory that happens to be free, so a resumed run has the same.
 
     Args:
-        host: the clients' data, network and memory.
+        worker: the clients' data, network and memory.
         kind: the work.
         plan: the round.
         work: computes the clients of another plan, whose result is dropped, and returns copies of what they keep.
     """
-    if gpu_memory.usable(host.device) is None or np.diff(plan.bounds).max() <= FEW:
+    if gpu_memory.usable(worker.device) is None or np.diff(plan.bounds).max() <= FEW:
         return None
-    if kind not in host.costs:
-        host.costs[kind] = _cost(host, plan, work)
-    cost, size_C = host.costs[kind], host.examples.shards.sizes_N[plan.ids_C]
+    if kind not in worker.costs:
+        worker.costs[kind] = _cost(worker, plan, work)
+    cost, size_C = worker.costs[kind], worker.examples.shards.sizes_N[plan.ids_C]
     return lambda a, b: cost.most(int(size_C[a:b].max()))
 
 
-def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]) -> MemoryCost:
+def _cost(worker: ClientWorker, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]) -> MemoryCost:
     """Measure typical and large clients in two local steps."""
-    usable = gpu_memory.usable(host.device) or 0
-    host.release()
-    baseline = host.on_device
-    by_size = np.argsort(-host.examples.shards.sizes_N, kind="stable")
+    usable = gpu_memory.usable(worker.device) or 0
+    worker.release()
+    baseline = worker.on_device
+    by_size = np.argsort(-worker.examples.shards.sizes_N, kind="stable")
     sizes, bytes_each, numbers_each, kept = [], [], [], 0
     for first in (len(by_size) // 2, 0):
-        few = _few(host, plan, by_size[first : first + FEW])
+        few = _few(worker, plan, by_size[first : first + FEW])
         gc.collect()  # memory freed during the work would reduce the measurement
-        with host.suspend_compiling(), warnings.catch_warnings(), _outputs_of_convolutions(host) as numbers:
+        with (
+            worker.suspend_compiling(),
+            warnings.catch_warnings(),
+            _outputs_of_convolutions(worker) as numbers,
+        ):
             warnings.simplefilter("ignore")
             try:
-                state, bytes_taken = gpu_memory.measure_peak(host.device, functools.partial(work, few))
+                state, bytes_taken = gpu_memory.measure_peak(worker.device, functools.partial(work, few))
                 kept, each = max(kept, state.numbers // len(few.ids_C)), bytes_taken / len(few.ids_C)
                 del state
             except Exception as error:  # any other error will recur with the clients that cause it
                 each = usable / 2 if out_of_memory(error) else 0.0
-        host.release()
+        worker.release()
         numbers_each.append(max(numbers, default=0))
         sizes.append(int(few.weight_C.max()))
-        bytes_each.append(each + ORDER * int(_examples_seen(host, few.ids_C).max()))
+        bytes_each.append(each + ORDER * int(_examples_seen(worker, few.ids_C).max()))
     # Batches are drawn at once, for clients of later stacks too.
-    drawn = ORDER * min(DRAW, int(_examples_seen(host, by_size).sum()))
-    free = int(ROOM * usable) - baseline - drawn - host.rows.bytes_on_device(kept)
+    drawn = ORDER * min(DRAW, int(_examples_seen(worker, by_size).sum()))
+    free = int(ROOM * usable) - baseline - drawn - worker.rows.bytes_on_device(kept)
     typical_and_large = ((each[0], each[1]) for each in (sizes, bytes_each, numbers_each))
     return MemoryCost(max(free, usable // 10), *typical_and_large)
 
 
 @contextlib.contextmanager
-def _outputs_of_convolutions(host: Host) -> Iterator[list[int]]:
+def _outputs_of_convolutions(worker: ClientWorker) -> Iterator[list[int]]:
     """Yield a list that gets the numbers in each output. In a stack, a layer sees those of one client."""
     numbers: list[int] = []
 
@@ -110,23 +114,23 @@ def _outputs_of_convolutions(host: Host) -> Iterator[list[int]]:
         numbers.append(out.numel() if isinstance(out, Tensor) else 0)
 
     with contextlib.ExitStack() as hooks:
-        for layer in host.network.module.modules() if host.form.stacks else ():
+        for layer in worker.network.module.modules() if worker.backend.stacks else ():
             if isinstance(layer, (nn.Conv1d, nn.Conv2d, nn.Conv3d)):
                 hooks.enter_context(layer.register_forward_hook(note))
         yield numbers
 
 
-def _few(host: Host, plan: RoundPlan, ids_C: np.ndarray) -> RoundPlan:
+def _few(worker: ClientWorker, plan: RoundPlan, ids_C: np.ndarray) -> RoundPlan:
     """The plan of some clients that take two steps at most."""
-    size_C = host.examples.shards.sizes_N[ids_C]
+    size_C = worker.examples.shards.sizes_N[ids_C]
     start_C = None if plan.tasks.start_C is None else np.zeros_like(ids_C)
-    tasks = Tasks(np.minimum(host.local.steps_of(size_C), 2), start_C=start_C)
+    tasks = Tasks(np.minimum(worker.local.steps_of(size_C), 2), start_C=start_C)
     bounds = np.array([0, len(ids_C)])
     weight_C = size_C.astype(np.float64)
     return RoundPlan(plan.round, ids_C, weight_C, bounds, 0, 1, plan.lr, tasks, data_round=plan.began(0))
 
 
-def _examples_seen(host: Host, ids_C: np.ndarray) -> np.ndarray:
+def _examples_seen(worker: ClientWorker, ids_C: np.ndarray) -> np.ndarray:
     """The number of examples that each client sees in a round, [C]."""
-    local, size_C = host.local, host.examples.shards.sizes_N[ids_C]
+    local, size_C = worker.local, worker.examples.shards.sizes_N[ids_C]
     return local.steps_of(size_C) * np.minimum(size_C, local.examples_per_step or size_C)

@@ -31,7 +31,7 @@ class Stacks:
     Args:
         device: where it computes.
         release: frees memory that is otherwise kept for the next stack.
-        leave: moves other tensors from the device to the host's memory; returns False if nothing is left to move.
+        leave: moves other tensors from the device to the worker's memory; returns False if nothing is left to move.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What the server keeps between its steps on the GPU of a host in its own process."""
+"""What the server keeps between its steps on the GPU of a worker in its own process."""
 
 from __future__ import annotations
 

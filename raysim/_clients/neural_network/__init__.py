@@ -1,8 +1,8 @@
 """Checks a user's network, and calls it as a function of parameters, inputs and a random key.
 
 ``prepare`` in _coordinator/prepare.py has the order: ``Simulation.initial_model`` builds and copies the network,
-``prove_network`` checks it, and ``choose_execution`` picks a form. _clients/worker.py makes the copy that trains, and
-_coordinator/audit holds it to PyTorch. A network that fails a check trains in plain copies
+``prove_network`` checks it, and ``choose_execution`` picks a backend. _clients/worker.py makes the copy that trains,
+and _coordinator/audit holds it to PyTorch. A network that fails a check trains in plain copies
 (user_training/plain_network.py).
 
 Checks before a run:
@@ -26,7 +26,7 @@ Calling the network:
 
 Networks that train without autograd:
     linear_chain.py                forward and backward pass of chains of linear layers
-    tracing/                       finds the stages of a network, which the form ``fused`` trains
+    tracing/                       finds the stages of a network, which the backend ``fused`` trains
 
 Utilities:
     export.py                      saves a network as weights, or as a program that runs without raysim

@@ -63,7 +63,7 @@ class SharedState:
 
     @classmethod
     def from_json(cls, tree: Mapping[str, Any] | None) -> SharedState | None:
-        """Read the fields from a checkpoint, which has None for the fast forms and for earlier releases."""
+        """Read the fields from a checkpoint, which has None for the fast backends and for earlier releases."""
         if tree is None:
             return None
         return cls(

@@ -90,10 +90,10 @@ class NetworkFacts:
         labels: start and end of the columns of the inputs over which its own loss is a mean, leaving out -100; ()
             if all examples weigh alike.
         uncalled: why only the user's functions call the network; "" if raysim can.
-        state: what else a row holds in the form "own"; None in the other forms, with their limits on layers, and in
-            runs that an earlier release began.
+        state: what else a row holds in the backend "own"; None in the other backends, with their limits on layers, and
+            in runs that an earlier release began.
         keeps_form: an earlier release began the run, so it goes on as it is if an audit fails.
-        may_factor: the form "fused" may factor the first layer, which rounds differently; False in runs that began
+        may_factor: the backend "fused" may factor the first layer, which rounds differently; False in runs that began
             without that.
         skips_padding: likewise for its gradients on all examples of unequal clients.
         sums_updates: likewise for the sums of a user's client function; see ``plain_updates.py``.
@@ -507,7 +507,7 @@ class NetworkFunction:
         for layer in self.held if training else ():
             layer.training = False
 
-    def ready_for(self, batch: Batch, alone: bool) -> Tensor | None:
+    def prepared_for(self, batch: Batch, alone: bool) -> Tensor | None:
         """Set the mode for a batch (training if it has keys), and return the keys if the network draws from them.
 
         Args:

@@ -1,4 +1,4 @@
-"""Loops compiled by Numba, which train small networks for the form ``fused`` and read rows of files.
+"""Loops compiled by Numba, which train small networks for the backend ``fused`` and read rows of files.
 
 training.py              all local steps of some clients, or the sum of their gradients; optimizer_steps.py takes a step
                          of an optimiser

@@ -52,7 +52,7 @@ PLACE: dict[type, Callable[..., None]] = {
     stages.Gather: data_movement.place_selection,
     stages.Concatenation: data_movement.place_concatenation,
     stages.Combination: binary_operations.place,
-    stages.TokenShift: lambda builder, stage: None,  # the form shifts the training set once
+    stages.TokenShift: lambda builder, stage: None,  # the backend shifts the training set once
 }
 """Kind of stage -> the function that adds it."""
 SPARSE = 0.4

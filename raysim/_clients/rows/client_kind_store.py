@@ -1,4 +1,4 @@
-"""The rows that clients of several kinds keep, as one store for checkpoints and for moves between hosts."""
+"""The rows that clients of several kinds keep, as one store for checkpoints and for moves between workers."""
 
 from __future__ import annotations
 
@@ -99,5 +99,5 @@ class KindRows(RowStore):
             store.take(ids[own], kept)
 
     def leave_device(self) -> bool:
-        """Move the rows of one more kind to the host's memory; return False if all are there."""
+        """Move the rows of one more kind to the worker's memory; return False if all are there."""
         return any(store.leave_device() for store in self._stores)

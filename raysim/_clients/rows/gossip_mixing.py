@@ -1,6 +1,6 @@
 """Mixing of rows, the core of gossip: x_i <- sum_j w_ij x_j, for a sparse matrix over many clients.
 
-Each row is summed over its neighbours in the order of their ids, by the same kernel on every host, so the bits do not
+Each row is summed over its neighbours in the order of their ids, by the same kernel on every worker, so the bits do not
 depend on how clients are distributed.
 """
 
@@ -21,7 +21,7 @@ from raysim._clients.rows.row_store import RowStore
 CHUNK = 2 << 20  # bytes of rows mixed at a time: smaller chunks cost calls, larger ones leave the cache
 TABLE = 32 << 20  # bytes of own and neighbours' rows that are copied side by side at a time
 HALO = 64 << 20
-"""Bytes of its neighbours' rows that a host gets in one turn of mixing, unless its own rows have more."""
+"""Bytes of its neighbours' rows that a worker gets in one turn of mixing, unless its own rows have more."""
 COLUMNS = 256  # ranges of columns begin at multiples of this, so that vector instructions round them alike
 
 
@@ -34,8 +34,8 @@ class Mixing:
         start_C: start of each client's neighbours in ``neighbour_E``, [C + 1].
         neighbour_E: ids of neighbours, including the client itself if it keeps a share.
         weight_E: their weights, float32.
-        turn: (k, n) if rows with neighbours on other hosts are mixed in n turns, and this is the k-th. A turn covers a
-            range of columns, so that a host needs only these of its neighbours' rows.
+        turn: (k, n) if rows with neighbours on other workers are mixed in n turns, and this is the k-th. A turn covers
+            a range of columns, so that a worker needs only these of its neighbours' rows.
     """
 
     ids_C: np.ndarray
@@ -68,7 +68,7 @@ class Mixing:
 
 
 def count_turns(own: int, halo: int, row_bytes: float) -> int:
-    """Return the turns in which a host with so many rows of its own gets so many of others."""
+    """Return the turns in which a worker with so many rows of its own gets so many of others."""
     return max(1, math.ceil(halo * row_bytes / max(HALO, own * row_bytes)))
 
 
@@ -90,11 +90,11 @@ def mix(
     """Replace rows ``name`` of the mixing's clients by their weighted sums. They change only in the last turn.
 
     Args:
-        store: the rows of this host.
+        store: the rows of this worker.
         name: name of the rows.
-        mixing: rows of the matrix for clients of this host.
-        halo_ids: clients on other hosts, by host. They include all neighbours there.
-        halo: the turn's columns of their rows, [H, K] by host.
+        mixing: rows of the matrix for clients of this worker.
+        halo_ids: clients on other workers, by worker. They include all neighbours there.
+        halo: the turn's columns of their rows, [H, K] by worker.
     """
     turn = mixing.turn
     slots = store.require_slots(mixing.ids_C, name)
@@ -129,7 +129,7 @@ def _mix_with_halo(
     halo_ids: Sequence[np.ndarray],
     halo: Sequence[Tensor],
 ) -> None:
-    """Mix some columns of clients with neighbours on other hosts, through a table of a few columns at a time."""
+    """Mix some columns of clients with neighbours on other workers, through a table of a few columns at a time."""
     near = np.setdiff1d(mixing.neighbour_E, np.concatenate(halo_ids))
     used = [np.flatnonzero(np.isin(ids, mixing.neighbour_E)) for ids in halo_ids]
     ids = np.concatenate([near, *(ids[some] for ids, some in zip(halo_ids, used, strict=True))])

@@ -1,9 +1,9 @@
 """Rows that clients keep from round to round: optimiser state, control variates, their own models.
 
-A host stores the rows of its clients in one tensor for each name, with one slot for each client. On a CPU, a block
+A worker stores the rows of its clients in one tensor for each name, with one slot for each client. On a CPU, a block
 whose clients have consecutive slots works on a view. Any other block works on a copy that is written back, and so does
 every block on a GPU: if its memory runs out, the rows are as they were. Both have rows padded to whole cache lines (see
-``alignment.py``). Rows that would fill more than half of a GPU stay in the host's memory, and are copied to the GPU
+``alignment.py``). Rows that would fill more than half of a GPU stay in the worker's memory, and are copied to the GPU
 when needed.
 
 A client's row is created when it is first requested, from the fill of that call: clients may join late, and the initial
@@ -26,7 +26,7 @@ from raysim._core.machine import large_vectors
 from raysim._core.plugin import ConfigError
 
 Kept = dict[str, tuple[np.ndarray, np.ndarray]]
-"""Rows of some clients for another host or a file, by name: which clients have such a row (bool), and the rows."""
+"""Rows of some clients for another worker or a file, by name: which clients have such a row (bool), and the rows."""
 LONG = 1 << 14
 """Numbers from which a call for each row is faster than ``index_copy_``, which copies number by number."""
 
@@ -176,7 +176,7 @@ class RowStore:
         """Make memory from ``spare`` the new rows ``name``."""
         self._spares[name], self.tensors[name] = self.tensors[name], new
 
-    # ---- to other hosts and to disk --------------------------------------------------------------------------
+    # ---- to other workers and to disk --------------------------------------------------------------------------
 
     def ids_with_rows(self) -> np.ndarray:
         """Ids of the clients that have any row, in increasing order."""
@@ -188,7 +188,7 @@ class RowStore:
         return self._in_use(self._find_slots(ids), name)
 
     def give(self, ids: Sequence[int] | np.ndarray) -> Kept:
-        """Return the rows of these clients for another host, and delete them here."""
+        """Return the rows of these clients for another worker, and delete them here."""
         rows = self.peek(ids)
         slots = [s for s in (self.slot.pop(int(i), None) for i in ids) if s is not None]
         for held in self._held.values():
@@ -209,7 +209,7 @@ class RowStore:
         return copies
 
     def take(self, ids: np.ndarray, rows: Kept) -> None:
-        """Replace the rows of these clients by rows of another host or a checkpoint."""
+        """Replace the rows of these clients by rows of another worker or a checkpoint."""
         self.admit(ids)
         slots = self.slots(ids)
         for held in self._held.values():
@@ -248,12 +248,12 @@ class RowStore:
         self.widths[name], self._held[name] = width, np.zeros(rows, bool)
 
     def bytes_on_device(self, width: int, clients: int = 0) -> int:
-        """Bytes on a GPU for rows of ``width`` numbers of this many clients; 0 if they stay in the host's memory."""
+        """Bytes on a GPU for rows of ``width`` numbers of this many clients; 0 if they stay in the worker's memory."""
         needed, most = 4 * max(clients, self.clients) * width, gpu_memory.usable(self.home)
         return 0 if self.home.type == "cpu" or (most is not None and needed > most // 2) else needed
 
     def leave_device(self) -> bool:
-        """Keep all rows in the host's memory from now on; return False if that is already the case."""
+        """Keep all rows in the worker's memory from now on; return False if that is already the case."""
         if self.home.type == "cpu":
             return False
         self.home, self._spares = torch.device("cpu"), {}

@@ -21,7 +21,7 @@ class SentUpdates:
         self._sent: dict[Task, tuple[float, Tensor | None]] = {}
 
     def add(self, round: int, tasks: list[Task], rows_CP: Tensor, whole: bool) -> None:
-        """Keep the norms of these rows and, if ``whole``, a copy of the rows in the host's memory."""
+        """Keep the norms of these rows and, if ``whole``, a copy of the rows in the worker's memory."""
         if round != self._round:
             self._round, self._sent = round, {}
         norms = torch.linalg.vector_norm(rows_CP, dim=1, dtype=torch.float64).tolist()

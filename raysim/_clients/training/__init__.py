@@ -1,4 +1,4 @@
-"""What a cohort asks of a form: local steps, phases and passes, with their settings.
+"""What a cohort asks of a backend: local steps, phases and passes, with their settings.
 
 phases.py                   trainings of some layers, of another length, or on other examples
 forward_passes.py           forward passes that rules ask for

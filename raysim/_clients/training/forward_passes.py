@@ -17,7 +17,7 @@ from raysim._clients.neural_network.classifier_outputs import labels_of
 from raysim._clients.neural_network.client_view import Net
 from raysim._clients.neural_network.layers.stacked_functions import stackable
 from raysim._clients.rule_loss import RuleValues
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._core.plugin import ConfigError
 
 AT_ONCE = {"cpu": 1 << 8, "cuda": 1 << 12}
@@ -30,17 +30,19 @@ NO_LABELS = (
 )
 
 
-def outputs_on(host: Host, x_CP: Tensor, x_N: Tensor) -> Tensor:
+def outputs_on(worker: ClientWorker, x_CP: Tensor, x_N: Tensor) -> Tensor:
     """Return the outputs of whole models on the same inputs, [C, N, ...]."""
-    form = host.form.eager_form()
-    together = len(x_CP) if form.stacks else 1
-    size = max(16, AT_ONCE[host.device.type] // together)
-    pieces = [form.outputs(x_CP, x_B.expand(len(x_CP), *x_B.shape).contiguous()) for x_B in x_N.split(size)]
+    backend = worker.backend.eager_backend()
+    together = len(x_CP) if backend.stacks else 1
+    size = max(16, AT_ONCE[worker.device.type] // together)
+    pieces = [
+        backend.outputs(x_CP, x_B.expand(len(x_CP), *x_B.shape).contiguous()) for x_B in x_N.split(size)
+    ]
     return torch.cat(pieces, 1).float()
 
 
 def sums_over_examples(
-    host: Host,
+    worker: ClientWorker,
     positions: Positions,
     key_C: Tensor,
     x_CP: Tensor,
@@ -51,29 +53,29 @@ def sums_over_examples(
 
     ``key_C`` is on the CPU. It seeds torch's generators for a function that draws from them.
     """
-    host.network.train(False)
-    if host.device.type != "cpu" and host.form.stacks:
+    worker.network.train(False)
+    if worker.device.type != "cpu" and worker.backend.stacks:
         try:
             with warnings.catch_warnings():
                 warnings.filterwarnings("ignore", ".*performance drop")
-                return host.network.strictly(_sum_in_stack, host, positions, x_CP, function, values)
+                return worker.network.strictly(_sum_in_stack, worker, positions, x_CP, function, values)
         except (
             Exception
         ) as error:  # such as a draw or a branch under vmap; the loop raises a real mistake again
             if out_of_memory(error):
                 raise
-    return _sum_by_client(host, positions, key_C, x_CP, function, values)
+    return _sum_by_client(worker, positions, key_C, x_CP, function, values)
 
 
 def _sum_by_client(
-    host: Host,
+    worker: ClientWorker,
     positions: Positions,
     key_C: Tensor,
     x_CP: Tensor,
     function: Callable[..., Any],
     values: RuleValues,
 ) -> tuple[Any, float]:
-    network = host.network
+    network = worker.network
     network.on_cpu.active = True
     totals = []
     passes = []
@@ -87,8 +89,8 @@ def _sum_by_client(
         ):
             net = Net(network, state, values.head)
             total: list[Tensor] = []
-            for index_B in index_n.split(AT_ONCE[host.device.type]):
-                rows = function(net, *host.examples.at(index_B), *own)
+            for index_B in index_n.split(AT_ONCE[worker.device.type]):
+                rows = function(net, *worker.examples.at(index_B), *own)
                 several = isinstance(rows, tuple)
                 sums = [_require_rows(part, len(index_B)).sum(0) for part in (rows if several else [rows])]
                 total = list(map(torch.add, total, sums)) if total else sums
@@ -99,10 +101,10 @@ def _sum_by_client(
 
 
 def _sum_in_stack(
-    host: Host, positions: Positions, x_CP: Tensor, function: Callable[..., Any], values: RuleValues
+    worker: ClientWorker, positions: Positions, x_CP: Tensor, function: Callable[..., Any], values: RuleValues
 ) -> tuple[Any, float]:
     """Compute the sums of all clients at once, on padded batches."""
-    network = host.network
+    network = worker.network
     network.on_cpu.active = False
     clients, largest = positions[0].shape
     passed = []
@@ -118,9 +120,9 @@ def _sum_in_stack(
     total = None
     size = max(IN_STACK, AT_ONCE["cuda"] // clients)
     for index_CB, real_CB in zip(*(each.split(size, 1) for each in positions), strict=True):
-        x_CB, y_CB = host.examples.at(index_CB)
+        x_CB, y_CB = worker.examples.at(index_CB)
         with stackable(network.device, network.autocast, network.target):
-            sums = vmap(of_client)(x_CP, x_CB, y_CB, real_CB.to(host.device), values.entries(slice(None)))
+            sums = vmap(of_client)(x_CP, x_CB, y_CB, real_CB.to(worker.device), values.entries(slice(None)))
         if total is None:
             total = sums
         elif isinstance(total, tuple):
@@ -147,26 +149,26 @@ def _require_rows(rows: Any, examples: int) -> Tensor:
     return rows.float()
 
 
-def label_counts(host: Host, positions: Positions, classes: int) -> Tensor:
+def label_counts(worker: ClientWorker, positions: Positions, classes: int) -> Tensor:
     """Return each client's number of training examples with each label, float32 [C, K]; K is 2 for one output."""
-    host.network.require_calls("Counting labels")
-    y_n = host.examples.y
+    worker.network.require_calls("Counting labels")
+    y_n = worker.examples.y
     binary = classes == 1 and y_n.shape[1:] in ((), (1,))
     if not binary and (y_n.dim() != 1 or y_n.is_floating_point()):
         raise ConfigError(NO_LABELS)
     classes = max(classes, 2)
-    label_C = _labels_of_clients(host, positions)
+    label_C = _labels_of_clients(worker, positions)
     if binary and not all(((y_B == 0) | (y_B == 1)).all() for y_B in label_C):
         raise ConfigError(NO_LABELS)
     counts_CK = torch.zeros(len(label_C), classes)
     for counts_K, y_B in zip(counts_CK, label_C, strict=True):
         counts_K.copy_(torch.bincount(labels_of(y_B), minlength=classes))
-    return counts_CK.to(host.device)
+    return counts_CK.to(worker.device)
 
 
-def _labels_of_clients(host: Host, positions: Positions) -> Sequence[Tensor]:
+def _labels_of_clients(worker: ClientWorker, positions: Positions) -> Sequence[Tensor]:
     """Return each client's labels on the CPU, after a single wait for a GPU."""
-    examples = host.examples
+    examples = worker.examples
     index_CB, real_CB = positions
     index_n = index_CB[real_CB]
     if examples.y.is_meta:  # labels are read with their inputs

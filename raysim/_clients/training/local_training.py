@@ -33,8 +33,8 @@ _ALWAYS_SET = frozenset({"optimizer", "lr", "device"})
 class LocalStep:
     """The update that clients apply at every step of a round.
 
-    To add a field, give it the default None, set it in ``of``, and apply it in ``backends/local_step.py``. All forms
-    then take the common path while it is set, until they list it in ``Form.fast_features``.
+    To add a field, give it the default None, set it in ``of``, and apply it in ``backends/local_step.py``. All backends
+    then take the common path while it is set, until they list it in ``Backend.fast_features``.
 
     Args:
         optimizer: the optimiser; its numbers may be columns [C, 1].
@@ -190,7 +190,7 @@ class LocalTraining:
         change: the result is the change by training, not the trained rows.
         weight_C: only the sum of the rows with these weights is needed; None for the rows. The sum of a single row
             takes its place in ``x_CP``.
-        clients: who they are; None in trials of a form.
+        clients: who they are; None in trials of a backend.
     """
 
     x_CP: Tensor

@@ -16,7 +16,7 @@ from raysim._clients.datasets.shared_examples import ExampleSequences
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import Shards, Tasks
 from raysim._clients.work_counts import Extra
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError
 
@@ -38,7 +38,12 @@ class Phase:
 
     @classmethod
     def of(
-        cls, host: Host, tasks: Tasks, epochs: int | None, steps: int | range | None, on: Given | None
+        cls,
+        worker: ClientWorker,
+        tasks: Tasks,
+        epochs: int | None,
+        steps: int | range | None,
+        on: Given | None,
     ) -> Phase | range | None:
         """Return the phase that these arguments of ``Cohort.train`` describe, or else their part of the round.
 
@@ -52,7 +57,7 @@ class Phase:
                 f"Cohort.train got steps={steps} together with {'on' if epochs is None else 'epochs'}. Give either a "
                 "number of steps or of epochs; a range is for a part of the round's own steps."
             )
-        local = host.local
+        local = worker.local
         _require_free_length(local, tasks)
         length = steps if epochs is None else epochs
         if length is not None:
@@ -62,23 +67,23 @@ class Phase:
                 bool(local.shuffle) if epochs else local.shuffle
             )  # whole epochs leave nothing to go on with
             local = replace(local, shuffle=shuffle, steps=steps and int(steps), epochs=epochs and int(epochs))
-        return cls(local, None if on is None else _examples(host, on))
+        return cls(local, None if on is None else _examples(worker, on))
 
-    def require_targets(self, host: Host, has_loss: bool) -> None:
+    def require_targets(self, worker: ClientWorker, has_loss: bool) -> None:
         """Refuse given targets that the experiment's loss would get, unless they are like those of the data."""
         if self.given is None or has_loss:
             return
         y_N = self.given.y
-        usual_n = host.examples.y
+        usual_n = worker.examples.y
         if y_N.shape[1:] != usual_n.shape[1:] or y_N.dtype != usual_n.dtype:
             raise ConfigError(
                 f"Cohort.train(on=...) needs targets like those of the data, {usual_n.dtype} "
                 f"{[len(y_N), *usual_n.shape[1:]]}. For other targets, or none, give it loss=parts.loss(...) too."
             )
 
-    def steps_of(self, host: Host, ids_C: np.ndarray) -> np.ndarray:
+    def steps_of(self, worker: ClientWorker, ids_C: np.ndarray) -> np.ndarray:
         """Return the local steps of some clients, [C]."""
-        examples, owner_C = self._source(host, ids_C)
+        examples, owner_C = self._source(worker, ids_C)
         steps_C = self.local.steps_of(examples.shards.sizes_N[owner_C])
         if (np.diff(steps_C) > 0).any():  # a stack needs the clients with the most steps first
             raise ConfigError("This rule trains for a number of epochs. Use Local.epochs instead of steps.")
@@ -86,7 +91,7 @@ class Phase:
 
     def batches(
         self,
-        host: Host,
+        worker: ClientWorker,
         ids_C: np.ndarray,
         key_C: Tensor,
         place: tuple[np.ndarray, Tensor | None] | None = None,
@@ -95,25 +100,25 @@ class Phase:
         """Return the batches of some clients, drawn from their keys for this phase.
 
         Args:
-            host: their data.
+            worker: their data.
             ids_C: the clients.
             key_C: their keys.
             place: where clients that keep their place go on; see ``Batches.from_batch``.
             sequences: what clients that share the training set read next.
         """
         local = self.local
-        examples, owner_C = self._source(host, ids_C)
-        draws = host.network.draws or local.objective is not None
-        keys = host.network.keyed or draws
+        examples, owner_C = self._source(worker, ids_C)
+        draws = worker.network.draws or local.objective is not None
+        keys = worker.network.keyed or draws
         batches = Batches(local, examples, owner_C, key_C, None, keys, draws, sequences=sequences)
         if place is None or not local.keeps_place:
             return batches
         return batches.from_batch(local, examples.shards.start_N[owner_C], *place)
 
-    def _source(self, host: Host, ids_C: np.ndarray) -> tuple[ShardedSet, np.ndarray]:
+    def _source(self, worker: ClientWorker, ids_C: np.ndarray) -> tuple[ShardedSet, np.ndarray]:
         """Return the examples, and each client's shard of them."""
         if self.given is None:
-            return host.examples, ids_C
+            return worker.examples, ids_C
         return self.given, np.zeros_like(ids_C)
 
     def work(self, gradients: float) -> Extra:
@@ -148,29 +153,29 @@ def require_waiting(tasks: Tasks) -> None:
         )
 
 
-def given_inputs(host: Host, x_N: Tensor, what: str) -> Tensor:
+def given_inputs(worker: ClientWorker, x_N: Tensor, what: str) -> Tensor:
     """Return a rule's inputs on the clients' device, if they are like those of the data."""
-    host.network.require_calls(what)
-    few = host.network.few
+    worker.network.require_calls(what)
+    few = worker.network.few
     assert few is not None
     if not isinstance(x_N, Tensor) or x_N.shape[1:] != few.shape[1:] or not x_N.numel():
         got = list(x_N.shape) if isinstance(x_N, Tensor) else type(x_N).__name__
         raise ConfigError(
             f"{what} needs a tensor of one or more inputs of shape {list(few.shape[1:])}, got {got}."
         )
-    return x_N.detach().to(host.device, few.dtype if x_N.is_floating_point() else x_N.dtype).contiguous()
+    return x_N.detach().to(worker.device, few.dtype if x_N.is_floating_point() else x_N.dtype).contiguous()
 
 
-def _examples(host: Host, on: Given) -> ShardedSet:
+def _examples(worker: ClientWorker, on: Given) -> ShardedSet:
     if not isinstance(on, (tuple, list)) or len(on) != 2:
         raise ConfigError(f"Cohort.train needs on=(inputs, targets), got {type(on).__name__}.")
-    x_N = given_inputs(host, on[0], "Cohort.train(on=...)")
+    x_N = given_inputs(worker, on[0], "Cohort.train(on=...)")
     y_N = x_N.new_empty(len(x_N), 0) if on[1] is None else torch.as_tensor(on[1])
     if y_N.shape[:1] != x_N.shape[:1]:
         raise ConfigError(
             f"Cohort.train(on=...) got {len(x_N)} inputs, but targets of shape {list(y_N.shape)}."
         )
-    return ShardedSet(x_N, y_N.detach().to(host.device).contiguous(), Shards(np.array([0, len(x_N)])))
+    return ShardedSet(x_N, y_N.detach().to(worker.device).contiguous(), Shards(np.array([0, len(x_N)])))
 
 
 def frozen_columns(

@@ -8,7 +8,7 @@ from dataclasses import replace
 import torch
 from torch import Tensor
 
-from raysim._clients.backends.backend import Form
+from raysim._clients.backends.backend import Backend
 from raysim._clients.backends.local_step import finish_step, step_gradient
 from raysim._clients.batches import Batches
 from raysim._clients.cohort import Cohort
@@ -35,15 +35,15 @@ class SingleStep:
 
     Args:
         number: index of the step in its round.
-        form: computes gradients.
+        backend: computes gradients.
         batch: the clients' examples.
         step: their optimiser and learning rate.
     """
 
-    def __init__(self, number: int, form: Form, batch: Batch, step: LocalStep) -> None:
+    def __init__(self, number: int, backend: Backend, batch: Batch, step: LocalStep) -> None:
         self.number = number
         self.clients = len(batch.y_CB)
-        self._form = form
+        self._backend = backend
         self._batch = batch
         self._step = step
         self.gradients = 0  # computed so far
@@ -65,9 +65,9 @@ class SingleStep:
         The next call may overwrite it.
         """
         at_CP = at_CP[: self.clients]
-        form = self._form
+        backend = self._backend
         step = self._step if term is None else replace(self._step, term=term.rows(0, self.clients))
-        loss_C, grad_CP, _ = step_gradient(form, at_CP, form.perturbed(at_CP, self._batch), step)
+        loss_C, grad_CP, _ = step_gradient(backend, at_CP, backend.perturbed(at_CP, self._batch), step)
         if not self.gradients:
             self.loss_C = loss_C
         self.gradients += 1
@@ -81,49 +81,49 @@ class SingleStep:
         optimizer = self._step.optimizer
         # These gradients mix several models' and terms, so only weight decay is a reason to skip parameters.
         decays = not is_zero(getattr(optimizer, "weight_decay", 0.0))
-        skipped = self._form.without_gradient(optimizer, x_CP, first) if decays else ()
+        skipped = self._backend.without_gradient(optimizer, x_CP, first) if decays else ()
         call_update(optimizer, x_CP, grad_CP[: self.clients], first, self.lr)
         finish_step(self._step, x_CP, skipped, None)
 
 
 def _second_draw(cohort: Cohort) -> Batches:
     first = cohort.batches(0, len(cohort))
-    host = cohort.host
-    if host.local.privacy or not host.local.shuffle:  # each gradient draws its own batch, or none does
+    worker = cohort.worker
+    if worker.local.privacy or not worker.local.shuffle:  # each gradient draws its own batch, or none does
         return first
-    key_C = host.keys_on_cpu(cohort.round + SECOND_DRAW, cohort.ids_C, ALIKE)
+    key_C = worker.keys_on_cpu(cohort.round + SECOND_DRAW, cohort.ids_C, ALIKE)
     sequences = cohort.sequences("" if first.full else "second draw")
     second = Batches(
-        host.local,
+        worker.local,
         first.examples,
         cohort.ids_C,
         key_C,
-        host.width,
+        worker.width,
         first.keys,
         first.draws,
         first.steps_C,
         sequences,
     )
-    if sequences or not host.local.keeps_place:
+    if sequences or not worker.local.keeps_place:
         return second
     round_C = cohort.tasks.rounds(cohort.round, len(cohort))
     first_C = steps_before(cohort.state, round_C, cohort.steps_C, cohort.device)
-    order_C = order_keys(host.seed, cohort.ids_C, "second draw")
-    return second.from_batch(host.local, host.examples.shards.start_N[cohort.ids_C], first_C, order_C)
+    order_C = order_keys(worker.seed, cohort.ids_C, "second draw")
+    return second.from_batch(worker.local, worker.examples.shards.start_N[cohort.ids_C], first_C, order_C)
 
 
 def single_steps(cohort: Cohort, other_batches: bool = False) -> Iterator[SingleStep]:
     """The round's local steps, one after the other, on the batches of ``Cohort.train`` or on a second draw."""
     batches = _second_draw(cohort) if other_batches else cohort.batches(0, len(cohort))
-    host = cohort.host
+    worker = cohort.worker
     total_C = torch.zeros(len(cohort), device=cohort.device)
     most = 0
     for k in range(batches.steps):
-        step = SingleStep(k, host.form, batches.at(k), cohort.step.rows(0, batches.active(k)).at(k))
+        step = SingleStep(k, worker.backend, batches.at(k), cohort.step.rows(0, batches.active(k)).at(k))
         yield step
         total_C[: step.clients] += step.loss_C
         most = max(most, step.gradients)
     if most:  # gradients from ``Cohort.gradient`` are counted there
-        objective = host.local.objective
+        objective = worker.local.objective
         cohort.work.rounds += most * (1 + (objective.gradients if objective else 0))
         cohort.report("train_loss", total_C / torch.from_numpy(batches.steps_C).to(total_C))

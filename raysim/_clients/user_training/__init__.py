@@ -1,4 +1,4 @@
-"""What the user's own PyTorch code receives in the form "own" (``_clients/backends/user_training.py``).
+"""What the user's own PyTorch code receives in the backend "own" (``_clients/backends/user_training.py``).
 
 client_modules.py     an ordinary module for each client, and its way back into a row
 plain_network.py      a network that is computed in such modules, for raysim's optimisers and for evaluation

@@ -72,8 +72,8 @@ def load(rows: ClientState, c: int, device: torch.device, to: torch.device | Non
     Args:
         rows: of the block.
         c: the client's place in it.
-        device: the host's.
-        to: the model's, for tensors that were on a GPU; None for the host's.
+        device: the worker's.
+        to: the model's, for tensors that were on a GPU; None for the worker's.
     """
     length = int(_lengths(rows, device)[c, 0])
     if not length:

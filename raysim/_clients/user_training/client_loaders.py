@@ -111,7 +111,7 @@ class ClientLoaders:
             client: whose examples; None for a test set.
             key: decides the order, and seeds the loader's own generators.
             device: where items of arrays go.
-            examples: the training arrays on the host's device, for ``TRAIN``.
+            examples: the training arrays on the worker's device, for ``TRAIN``.
             sequences: for ``TRAIN``, what the client reads in this round if it shares the training set.
         """
         if sequences is not None:

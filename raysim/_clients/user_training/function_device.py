@@ -43,10 +43,10 @@ class DevicePair(NamedTuple):
 
 
 class FunctionDevice:
-    """Finds the devices with which one function works, beginning with the host's.
+    """Finds the devices with which one function works, beginning with the worker's.
 
     Args:
-        device: the host's.
+        device: the worker's.
         arithmetic: how GPUs compute.
         has_arrays: whether the function gets items of raysim's arrays.
         trains: whether it is the training function, which warns if it leaves the run's device.

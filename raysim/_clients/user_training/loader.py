@@ -108,7 +108,7 @@ def collate(items: Any) -> Any:
 
 
 class Shuffled(Sampler):
-    """The order of a client's examples, new in each pass: that of the epochs in all other forms.
+    """The order of a client's examples, new in each pass: that of the epochs in all other backends.
 
     Args:
         size: number of examples.
@@ -128,7 +128,7 @@ class Shuffled(Sampler):
 
 
 class Dealing(Sampler):
-    """Gives a client that shares the training set its next share in each pass, as in all other forms.
+    """Gives a client that shares the training set its next share in each pass, as in all other backends.
 
     Args:
         sequences: what this one client reads in the round.

@@ -119,7 +119,7 @@ class PlainNetwork(NetworkFunction):
         self._training = training
         self._normalises = False
 
-    def ready_for(self, batch: Batch, alone: bool) -> Tensor | None:
+    def prepared_for(self, batch: Batch, alone: bool) -> Tensor | None:
         """See ``NetworkFunction``."""
         self.train(batch.key_C is not None)
         self._normalises = batch.normalises

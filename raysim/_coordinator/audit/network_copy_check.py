@@ -1,7 +1,7 @@
 """Check before round 1 that a copy of the user's network computes what the network itself does.
 
-Every form works on copies, and so does every later audit. They would all miss what reaches the network from outside its
-attributes, such as a global variable that holds one of its layers.
+Every backend works on copies, and so does every later audit. They would all miss what reaches the network from outside
+its attributes, such as a global variable that holds one of its layers.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from raysim._clients.neural_network.functional_call import HALF, trial_parameter
 from raysim._clients.neural_network.tensors import as_tensor
 from raysim._clients.neural_network.train_eval_modes import has_custom_switch
 from raysim._clients.rows.personal_layers import PersonalLayers
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.audit.training import NUDGE, SAME, SAME_IN_HALF, TrainingAudit, nudge_row
 from raysim._core.gpu_arithmetic import gpu_arithmetic
 from raysim._core.optimizer import Velocity
@@ -47,18 +47,18 @@ class Audit(NamedTuple):
     like: Velocity | None
 
 
-def find_fault(host: Host, audit: Audit, x: Tensor | np.ndarray) -> str:
-    """Return a sentence on how a host differs from PyTorch at the global model ``x``; "" if it does not."""
+def find_fault(worker: ClientWorker, audit: Audit, x: Tensor | np.ndarray) -> str:
+    """Return a sentence on how a worker differs from PyTorch at the global model ``x``; "" if it does not."""
     try:
-        x_P = host.model_here(x)
-        if host.kinds:
-            kind = int(host.kinds.kind_N[audit.ids_C[-1]])
-            x_P = host.kinds.cut(x_P, kind)
-            host = host.of_kind(kind)
-        with _in_float32(host), warnings.catch_warnings():
+        x_P = worker.model_here(x)
+        if worker.kinds:
+            kind = int(worker.kinds.kind_N[audit.ids_C[-1]])
+            x_P = worker.kinds.cut(x_P, kind)
+            worker = worker.of_kind(kind)
+        with _in_float32(worker), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the run itself gives them
-            x_P = _whole_model(host, x_P, audit.round)
-            return (audit.trains and _in_training(host, audit, x_P)) or _in_evaluation(host, x_P)
+            x_P = _whole_model(worker, x_P, audit.round)
+            return (audit.trains and _in_training(worker, audit, x_P)) or _in_evaluation(worker, x_P)
     except Exception as error:
         if not out_of_memory(error):  # the run itself needs less
             raise
@@ -66,48 +66,50 @@ def find_fault(host: Host, audit: Audit, x: Tensor | np.ndarray) -> str:
 
 
 @contextlib.contextmanager
-def _in_float32(host: Host) -> Iterator[None]:
+def _in_float32(worker: ClientWorker) -> Iterator[None]:
     """Compute without autocast and TF32, which are too coarse to compare."""
-    autocast = host.network.autocast
-    host.network.autocast = False
+    autocast = worker.network.autocast
+    worker.network.autocast = False
     try:
-        with gpu_arithmetic(host.device, replace(host.arithmetic, tf32=False)):
+        with gpu_arithmetic(worker.device, replace(worker.arithmetic, tf32=False)):
             yield
     finally:
-        host.network.autocast = autocast
+        worker.network.autocast = autocast
 
 
-def _whole_model(host: Host, x_S: Tensor, round: int) -> Tensor:
+def _whole_model(worker: ClientWorker, x_S: Tensor, round: int) -> Tensor:
     """Return the weights to compare at. Initial ones get some noise, since a layer of zeros hides those before it."""
-    layout = host.layout
+    layout = worker.layout
     if not round:
-        return trial_parameters(host.network)
+        return trial_parameters(worker.network)
     if isinstance(layout, PersonalLayers):
-        return trial_parameters(host.network).index_copy_(0, layout.shared_S, x_S)
+        return trial_parameters(worker.network).index_copy_(0, layout.shared_S, x_S)
     return x_S
 
 
-def _in_training(host: Host, audit: Audit, x_P: Tensor) -> str:
+def _in_training(worker: ClientWorker, audit: Audit, x_P: Tensor) -> str:
     try:
-        fault = TrainingAudit(host, audit.ids_C, audit.round, audit.like).find_fault(x_P)
+        fault = TrainingAudit(worker, audit.ids_C, audit.round, audit.like).find_fault(x_P)
     except StateChanged as changed:
         return f"The model changes or unfreezes '{changed.name}' while it trains."
-    return fault and f"With the backend {host.form_name!r} the model does not train as in PyTorch: {fault}."
+    return (
+        fault and f"With the backend {worker.backend_name!r} the model does not train as in PyTorch: {fault}."
+    )
 
 
 @torch.no_grad()
-def _in_evaluation(host: Host, x_P: Tensor) -> str:
-    number = min(TESTED, host.largest_batch())
-    tested, _ = host.measured.of(TEST)
-    x_n = tested[:number] if len(tested) else host.examples.at(torch.arange(number))[0]
-    x_n = x_n.to(host.device) if isinstance(x_n, Tensor) else as_tensor(x_n, host.device)
-    expected = _by_torch(host, x_P, x_n)
+def _in_evaluation(worker: ClientWorker, x_P: Tensor) -> str:
+    number = min(TESTED, worker.largest_batch())
+    tested, _ = worker.measured.of(TEST)
+    x_n = tested[:number] if len(tested) else worker.examples.at(torch.arange(number))[0]
+    x_n = x_n.to(worker.device) if isinstance(x_n, Tensor) else as_tensor(x_n, worker.device)
+    expected = _by_torch(worker, x_P, x_n)
     if expected is None:
         return ""
     said = "raysim's copy of the model does not compute what a plain copy does after eval()"
     try:
-        found = _outputs_by_raysim(host, x_P, x_n)
-        if _depends_on_last_model(host, x_P, x_n, found):
+        found = _outputs_by_raysim(worker, x_P, x_n)
+        if _depends_on_last_model(worker, x_P, x_n, found):
             return "Outside training, the model stores something that it has computed from its weights."
     except Exception as error:  # a plain copy has computed them
         if out_of_memory(error):
@@ -115,41 +117,41 @@ def _in_evaluation(host: Host, x_P: Tensor) -> str:
         return f"{said}: {first_line(error)}."
     # Masked scores may be infinite in both.
     distance = lambda other: float(torch.where(other == expected, 0, other - expected).norm())
-    in_half = any(p.dtype in HALF for p in host.module.parameters())
+    in_half = any(p.dtype in HALF for p in worker.module.parameters())
     limit = (SAME_IN_HALF if in_half else SAME) * float(expected.nan_to_num(0, 0, 0).norm()) + 1e-6
     if found.shape == expected.shape and distance(found) <= limit:
         return ""
-    other = _by_torch(host, nudge_row(x_P, NUDGE), x_n)
+    other = _by_torch(worker, nudge_row(x_P, NUDGE), x_n)
     if other is None or (found.shape == expected.shape and distance(found) <= limit + 3 * distance(other)):
         return ""
     return f"{said}."
 
 
-def _outputs_by_raysim(host: Host, x_P: Tensor, x_n: Tensor) -> Tensor:
+def _outputs_by_raysim(worker: ClientWorker, x_P: Tensor, x_n: Tensor) -> Tensor:
     with global_generators.seeded("audit"):
-        return host.network.eval_outputs(x_P, x_n.clone())
+        return worker.network.eval_outputs(x_P, x_n.clone())
 
 
-def _depends_on_last_model(host: Host, x_P: Tensor, x_n: Tensor, found: Tensor) -> bool:
+def _depends_on_last_model(worker: ClientWorker, x_P: Tensor, x_n: Tensor, found: Tensor) -> bool:
     """Return whether outputs differ if another model was measured just before, as among clients' own models."""
     if not any(
-        map(has_custom_switch, host.network.module.modules())
+        map(has_custom_switch, worker.network.module.modules())
     ):  # then a store is never emptied, which shows anyway
         return False
-    host.network.train(True)
-    _outputs_by_raysim(host, nudge_row(x_P, 0.1), x_n)
-    again = _outputs_by_raysim(host, x_P, x_n)
-    host.network.train(True)
-    return not equal([found], [again], 0 if host.device.type == "cpu" else 1e-6)
+    worker.network.train(True)
+    _outputs_by_raysim(worker, nudge_row(x_P, 0.1), x_n)
+    again = _outputs_by_raysim(worker, x_P, x_n)
+    worker.network.train(True)
+    return not equal([found], [again], 0 if worker.device.type == "cpu" else 1e-6)
 
 
-def _by_torch(host: Host, x_P: Tensor, x_n: Tensor) -> Tensor | None:
+def _by_torch(worker: ClientWorker, x_P: Tensor, x_n: Tensor) -> Tensor | None:
     """Return the outputs of a plain copy; None if it cannot compute them."""
-    module, _ = host.modules.new(x_P)
-    host.network.running.follow(module)
+    module, _ = worker.modules.new(x_P)
+    worker.network.running.follow(module)
     try:
         with global_generators.seeded("audit"):
-            out = PlainSteps(module.eval(), host.network).eval_outputs(x_n)
+            out = PlainSteps(module.eval(), worker.network).eval_outputs(x_n)
     except Exception as error:  # a user's network may raise anything
         if out_of_memory(error):
             raise

@@ -43,15 +43,15 @@ class Auditor:
     """Audits one run, or a stack of trials.
 
     Args:
-        ready: the experiment.
+        prepared: the experiment.
         trials: how many such runs the audits stand for.
     """
 
-    def __init__(self, ready: Prepared, trials: int = 1) -> None:
-        self._ready = ready
+    def __init__(self, prepared: Prepared, trials: int = 1) -> None:
+        self._prepared = prepared
         self._trials = trials
         self._done = -1  # the round of the last audit
-        facts = ready.network.facts
+        facts = prepared.network.facts
         self._active = not facts.plain and not facts.uncalled
 
     def check(self, server: Server, find_fault: FindFault, anyway: bool = False) -> None:
@@ -59,7 +59,7 @@ class Auditor:
 
         Args:
             server: the server after a round, or before the first.
-            find_fault: runs an audit on a host.
+            find_fault: runs an audit on a worker.
             anyway: audit in any round: the run ends early, or an earlier release has run it so far.
 
         Raises:
@@ -76,7 +76,7 @@ class Auditor:
         self._done = server.round
         if not fault:
             return
-        facts = self._ready.network.facts
+        facts = self._prepared.network.facts
         if not facts.keeps_form:
             raise NeedsPlainCopies.because(fault, facts.state)
         self._active = False
@@ -85,50 +85,50 @@ class Auditor:
     @functools.cached_property
     def _rounds(self) -> list[int]:
         """The rounds after which the run is audited."""
-        ready = self._ready
-        rounds = ready.simulation.rounds
+        prepared = self._prepared
+        rounds = prepared.simulation.rounds
         by_importance = [0, rounds, *(1 << n for n in reversed(range((max(rounds, 1) - 1).bit_length())))]
         audit, run = self._work()
-        if is_users(ready.simulation.model):
+        if is_users(prepared.simulation.model):
             number = max(1, max(FREE, SHARE * run) // audit)
         else:  # which the tests hold to PyTorch, so that a second copy of a large one is not worth its memory
-            number = 0 if ready.large else max(audit <= FREE, SHARE * run // audit)
+            number = 0 if prepared.large else max(audit <= FREE, SHARE * run // audit)
         return by_importance[: int(number)]
 
     def _work(self) -> tuple[float, float]:
         """Return the operations of an audit, and those of the whole run."""
-        ready = self._ready
-        network = ready.network
-        local = ready.simulation.local
+        prepared = self._prepared
+        network = prepared.network
+        local = prepared.simulation.local
         example = 6 * (network.P if network.chain else max(network.P, network.activations(_inputs_of_unit)))
         call = STEP * max(1, sum(1 for _ in network.module.modules()) / STAGES)
-        audit = BATCHES * (call + usual_batch(ready.shards, local) * example) + PASSES * network.P
-        client = float(local.work_of(ready.shards.sizes_N).mean()) * example
-        if ready.form in ("loop", "own"):
-            client += float(local.steps_of(ready.shards.sizes_N).mean()) * call / 2
-        return audit, self._trials * ready.simulation.rounds * ready.cohort * client
+        audit = BATCHES * (call + usual_batch(prepared.shards, local) * example) + PASSES * network.P
+        client = float(local.work_of(prepared.shards.sizes_N).mean()) * example
+        if prepared.backend in ("loop", "own"):
+            client += float(local.steps_of(prepared.shards.sizes_N).mean()) * call / 2
+        return audit, self._trials * prepared.simulation.rounds * prepared.cohort * client
 
     def _audits(self, round: int) -> list[Audit]:
         """Choose clients of each kind: at first those with the most unusual batches, later one of a round."""
-        ready = self._ready
-        local = ready.simulation.local
-        is_first = not round or (ready.network.facts.keeps_form and self._done < 0)
-        ids_C = np.arange(ready.shards.number) if is_first else ready.plan(round - 1).ids_C
-        kind_C = ready.kinds.kind_N[ids_C] if ready.kinds else np.zeros(len(ids_C))
+        prepared = self._prepared
+        local = prepared.simulation.local
+        is_first = not round or (prepared.network.facts.keeps_form and self._done < 0)
+        ids_C = np.arange(prepared.shards.number) if is_first else prepared.plan(round - 1).ids_C
+        kind_C = prepared.kinds.kind_N[ids_C] if prepared.kinds else np.zeros(len(ids_C))
         like = as_sgd(local.optimizer) if declares(local.optimizer, "formula") else None
         audits = []
         for kind in np.unique(kind_C):
             ids_K = ids_C[kind_C == kind]
-            size_K = ready.shards.sizes_N[ids_K]
+            size_K = prepared.shards.sizes_N[ids_K]
             if not is_first:
                 places = streams.integers(
-                    streams.key(ready.simulation.seed, round, "audit"), len(ids_K), 1
+                    streams.key(prepared.simulation.seed, round, "audit"), len(ids_K), 1
                 ).tolist()
             else:
                 places = _with_extreme_batches(size_K, local.examples_per_step)[: len(self._rounds)]
             for k in places:
-                trains = ready.form != "own" and local.steps != 0 and bool(size_K[k])
-                pair = [k] if ready.large else [int(size_K.argmax()), k]
+                trains = prepared.backend != "own" and local.steps != 0 and bool(size_K[k])
+                pair = [k] if prepared.large else [int(size_K.argmax()), k]
                 audits.append(Audit(round, ids_K[pair], trains, like))
         return audits
 

@@ -26,7 +26,7 @@ class TorchOptimizer:
     """Takes steps on a module's parameters.
 
     Args:
-        like: the run's step if it is one of SGD; None for AdamW. The forms have other code for each kind of step.
+        like: the run's step if it is one of SGD; None for AdamW. The backends have other code for each kind of step.
 
     Attributes:
         same: raysim's optimiser with the same settings, which the first gradient decides.

@@ -1,4 +1,4 @@
-"""Train one client for a few steps in the run's form and in plain PyTorch, and compare the results.
+"""Train one client for a few steps in the run's backend and in plain PyTorch, and compare the results.
 
 The steps have the client's real batches. The optimiser is of the run's kind, with a learning rate at which a wrong
 gradient stands out from rounding. Rounding is measured where it matters: in deep networks with batch normalisation it
@@ -14,7 +14,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim._clients.backends import Form
+from raysim._clients.backends import Backend
 from raysim._clients.backends.client_batches import client_by_client
 from raysim._clients.backends.gradient_accumulation import batches_of
 from raysim._clients.batches import Batches
@@ -26,7 +26,7 @@ from raysim._clients.neural_network.functional_call import DRAWN
 from raysim._clients.neural_network.running_statistics import PARTS
 from raysim._clients.round_plan import ALIKE
 from raysim._clients.training.local_training import LocalStep, LocalTraining
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.audit.torch_optimizer import TorchOptimizer
 from raysim._core.optimizer import Velocity
 from raysim._core.plugin import ConfigError
@@ -57,26 +57,26 @@ class TrainingAudit:
     """Some steps of one client.
 
     Args:
-        host: where it trains.
+        worker: where it trains.
         ids_C: the client, after another with at least as many steps, which shares its stack.
         round: whose batches it takes.
         like: the run's step if it is one of SGD.
     """
 
-    def __init__(self, host: Host, ids_C: np.ndarray, round: int, like: Velocity | None) -> None:
-        self._host = host
-        network = self._network = host.network
-        form = host.form.eager_form()
-        self._form: Form = type(form)(network) if form.objective else form
-        ids_C = ids_C if form.stacks else ids_C[-1:]
-        self._batches = _real_batches(host, ids_C, round)
+    def __init__(self, worker: ClientWorker, ids_C: np.ndarray, round: int, like: Velocity | None) -> None:
+        self._worker = worker
+        network = self._network = worker.network
+        backend = worker.backend.eager_backend()
+        self._backend: Backend = type(backend)(network) if backend.objective else backend
+        ids_C = ids_C if backend.stacks else ids_C[-1:]
+        self._batches = _real_batches(worker, ids_C, round)
         own = self._batches.part(len(ids_C) - 1, len(ids_C))
         self._steps = [StepBatch(x_B.clone(), y_B.clone(), key) for x_B, y_B, key in client_by_client(own)]
         self._optimizer = TorchOptimizer(like)
         self._in_half = False
 
     def find_fault(self, x_P: Tensor) -> str:
-        """Return how the form differs from PyTorch at a row; "" if it does not.
+        """Return how the backend differs from PyTorch at a row; "" if it does not.
 
         Raises:
             StateChanged: the network changes a tensor that rows do not hold.
@@ -94,7 +94,7 @@ class TrainingAudit:
             off_L = torch.stack([self._distances(expected, end) for end in self._by_form(x_P)]).amax(0)
         except ConfigError:  # a refusal, which the run itself gives if it meets such a batch
             return ""
-        except Exception as error:  # PyTorch trained the network, so the form is the cause
+        except Exception as error:  # PyTorch trained the network, so the backend is the cause
             if out_of_memory(error):
                 raise
             return first_line(error)
@@ -145,7 +145,7 @@ class TrainingAudit:
 
     def _by_torch(self, x_P: Tensor) -> _End | None:
         """Train a plain copy; None if PyTorch cannot, or if the result is not finite."""
-        modules = self._host.modules
+        modules = self._worker.modules
         module, tensors = modules.new(x_P)
         self._network.running.follow(module)
         plain = PlainSteps(module, self._network)
@@ -189,9 +189,9 @@ class TrainingAudit:
         """
         same = self._optimizer.same
         step = LocalStep(same, same.lr, device=x_P.device)
-        sums = self._host.layout.plain
+        sums = self._worker.layout.plain
         yield self._train(x_P, step, sums)
-        if sums and self._form.factors(self._batches, step):
+        if sums and self._backend.factors(self._batches, step):
             yield self._train(x_P, step, sums=False)
 
     def _train(self, x_P: Tensor, step: LocalStep, sums: bool) -> _End:
@@ -201,7 +201,7 @@ class TrainingAudit:
             weight_C = x_P.new_zeros(clients)
             weight_C[-1] = 0.5
         training = LocalTraining(
-            x_CP=self._host.buffer(clients),
+            x_CP=self._worker.buffer(clients),
             start=x_P,
             batches=self._batches,
             step=step,
@@ -209,20 +209,20 @@ class TrainingAudit:
             weight_C=weight_C,
         )
         with global_generators.seeded("audit"):
-            reports, total_P = self._form.train(training)
+            reports, total_P = self._backend.train(training)
         change_P = training.x_CP[-1] if total_P is None else total_P.mul_(2)
         return _End(reports["train_loss"][-1], change_P)
 
 
-def _real_batches(host: Host, ids_C: np.ndarray, round: int) -> Batches:
+def _real_batches(worker: ClientWorker, ids_C: np.ndarray, round: int) -> Batches:
     """Return a few consecutive batches of a round, which end with the last client's short one if it has one."""
-    network = host.network
-    key_C = host.keys(round, ids_C, ALIKE)
-    width = host.largest_batch() if host.form.stacks else None  # as beside larger clients
-    steps_C = host.local.steps_of(host.examples.shards.sizes_N[ids_C])
-    sequences = host.sequences(host.local, round, ids_C, steps_C)
+    network = worker.network
+    key_C = worker.keys(round, ids_C, ALIKE)
+    width = worker.largest_batch() if worker.backend.stacks else None  # as beside larger clients
+    steps_C = worker.local.steps_of(worker.examples.shards.sizes_N[ids_C])
+    sequences = worker.sequences(worker.local, round, ids_C, steps_C)
     batches = Batches(
-        host.local, host.examples, ids_C, key_C, width, network.keyed, network.draws, steps_C, sequences
+        worker.local, worker.examples, ids_C, key_C, width, network.keyed, network.draws, steps_C, sequences
     )
     batches.augment = None  # a user's transform would draw other numbers the second time
     batches.trials = (
@@ -230,6 +230,6 @@ def _real_batches(host: Host, ids_C: np.ndarray, round: int) -> Batches:
     )
     steps = int(batches.steps_C[-1])
     size = int(batches.size_C[-1])
-    in_epoch = -(-size // (host.local.examples_per_step or size))
+    in_epoch = -(-size // (worker.local.examples_per_step or size))
     first = max(0, min(in_epoch, steps) - STEPS)
     return batches.during(range(first, min(first + STEPS, steps)))

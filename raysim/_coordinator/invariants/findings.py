@@ -1,4 +1,4 @@
-"""Tries laws on an experiment, and names the part that breaks each."""
+"""Tries invariants on an experiment, and names the part that breaks each."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from raysim._coordinator.invariants.compare_runs import MODEL
-from raysim._coordinator.invariants.invariants import BY_KEYS, CHEAP, Breach, Law
+from raysim._coordinator.invariants.invariants import BY_KEYS, CHEAP, Breach, Invariant
 from raysim._coordinator.invariants.small_experiment import METHOD, Specimen, leave_no_trace, variables_of
 from raysim._core.warning_categories import TrainingWarning
 from raysim._experiment import config
@@ -27,7 +27,7 @@ class Finding:
     """What has become of one invariant.
 
     Args:
-        law: its name.
+        law: the name of the invariant.
         status: whether it holds.
         part: the field and class of the component that breaks it, or of all that may.
         evidence: what was seen, or why it was not tried.
@@ -63,28 +63,28 @@ def own_parts(simulation: Simulation) -> dict[str, str]:
     }
 
 
-def try_laws(specimen: Specimen, laws: Mapping[str, Law]) -> Iterator[Finding]:
-    """Yield a finding for each law. If runs do not repeat or diverge, nothing can be compared."""
+def check_invariants(specimen: Specimen, invariants: Mapping[str, Invariant]) -> Iterator[Finding]:
+    """Yield a finding for each invariant. If runs do not repeat or diverge, nothing can be compared."""
     obstacle = "" if specimen.expected[MODEL].isfinite().all() else "the run diverges"
-    for name, law in laws.items():
-        outcome = obstacle or law(specimen)
+    for name, invariant in invariants.items():
+        outcome = obstacle or invariant(specimen)
         if not isinstance(outcome, Breach):
             yield Finding(name, "not tried" if outcome else "holds", evidence=outcome or "")
             continue
-        yield Finding(name, "broken", _blame(specimen, law), *outcome)
+        yield Finding(name, "broken", _blame(specimen, invariant), *outcome)
         if name == "repeating":
             obstacle = "runs do not repeat"
 
 
-def _blame(specimen: Specimen, law: Law) -> str:
-    """Return the first part without which the law holds, or else all of the user's."""
+def _blame(specimen: Specimen, invariant: Invariant) -> str:
+    """Return the first part without which the invariant holds, or else all of the user's."""
     parts = own_parts(specimen.simulation)
     suspects = list(parts)
     # Without its rule, an experiment may not use the other parts in the same way, so the rule comes last.
     for path in sorted(parts, key=lambda path: path.startswith("rule")) if len(parts) > 1 else ():
         with contextlib.suppress(Exception):  # the others may not run without it
             rest = _without(specimen.simulation, path)
-            if not isinstance(law(Specimen(rest, specimen.variables)), Breach):
+            if not isinstance(invariant(Specimen(rest, specimen.variables)), Breach):
                 suspects = [each for each in parts if each.startswith("rule")] if path == "rule" else [path]
                 break
     return " or ".join(f"{parts[path]} in {path}" for path in suspects) or "The experiment"
@@ -103,8 +103,8 @@ def _without(sim: Simulation, path: str) -> Simulation:
     return sim.replaced(**{field: plain})
 
 
-def warn_of_broken_laws(simulations: Iterable[Simulation]) -> None:
-    """Try the cheap laws before a job, once for each combination of the user's parts.
+def warn_of_broken_invariants(simulations: Iterable[Simulation]) -> None:
+    """Try the cheap invariants before a job, once for each combination of the user's parts.
 
     Code is not tried if it acts outside its variables, as training functions often do, or if the network is large.
     """
@@ -119,7 +119,7 @@ def warn_of_broken_laws(simulations: Iterable[Simulation]) -> None:
             contextlib.suppress(Exception, SystemExit),
             leave_no_trace(variables),
         ):  # the runs report their errors
-            findings = list(try_laws(Specimen.of(sim, variables, QUICK), CHEAP))
+            findings = list(check_invariants(Specimen.of(sim, variables, QUICK), CHEAP))
         for finding in findings:
             if finding.status == "broken" and finding.cure != BY_KEYS:  # other draws are as good
                 warnings.warn(

@@ -1,4 +1,4 @@
-"""The laws. Each returns None if it holds, a ``Breach`` if it does not, or a text that says why it was not tried."""
+"""The invariants. Each returns None if it holds, a ``Breach`` if it does not, or the reason why it was not tried."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from raysim._coordinator.invariants.compare_runs import MODEL, clear_difference,
 from raysim._coordinator.invariants.dropped_state import StateTrace
 from raysim._coordinator.invariants.run_rounds import play_interrupted
 from raysim._coordinator.invariants.small_experiment import ROUNDS, STATE, FewExamples, Specimen, observe
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.interfaces import Topology
 from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError
@@ -32,7 +32,7 @@ class Breach(NamedTuple):
     cure: str
 
 
-Law = Callable[[Specimen], Breach | str | None]
+Invariant = Callable[[Specimen], Breach | str | None]
 BY_KEYS = (
     "It draws from a global random generator, so its numbers depend on the blocks. Draw from keys, as in "
     "parts.streams.normal(cohort.key('noise'), P)."
@@ -57,50 +57,54 @@ def repeats(specimen: Specimen) -> Breach | None:
         "Draw random numbers from keys, and not from a generator without a seed or from the clock. Do not write to "
         "examples."
     )
-    return _breach("in a second run", exact_difference(specimen.expected, specimen.run(specimen.ready)), cure)
+    return _breach(
+        "in a second run", exact_difference(specimen.expected, specimen.run(specimen.prepared)), cure
+    )
 
 
 def resumes(specimen: Specimen) -> Breach | None:
     """A run that goes on from checkpoints, with parts that have forgotten everything else, gives the same bits."""
-    ready = specimen.ready
+    prepared = specimen.prepared
     specimen.variables.restore()
-    fleets = [LocalFleet(ready.setup) for _ in range(3)]
+    worker_groups = [LocalWorkerGroup(prepared.setup) for _ in range(3)]
     cure = (
         "Keep what changes in server.state, cohort.state, the optimiser's state, sender.memory or pool.state, as "
         "tensors or plain values. Checkpoints hold no attributes, global variables or random generators."
     )
     with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
         try:
-            played = play_interrupted(ready, fleets, Path(folder), 1, specimen.variables.restore)
+            played = play_interrupted(prepared, worker_groups, Path(folder), 1, specimen.variables.restore)
         except Exception as error:
             return Breach(f"after a checkpoint, {describe_error(error)}", cure)
-    found = observe(ready, fleets[-1], played, ready.initial())
+    found = observe(prepared, worker_groups[-1], played, prepared.initial())
     return _breach("after a checkpoint", exact_difference(specimen.expected, found), cure)
 
 
 def ignores_blocks(specimen: Specimen) -> Breach | str | None:
     """Clients give the same results one by one as in a block."""
-    ready = specimen.ready
+    prepared = specimen.prepared
     if specimen.simulation.execution.block == 1:
         return "execution.block is 1"
-    together = ready if ready.block > 1 else replace(ready, block=3)
+    together = prepared if prepared.block > 1 else replace(prepared, block=3)
     try:
-        difference = clear_difference(specimen.runner(together), specimen.runner(replace(ready, block=1)))
+        difference = clear_difference(specimen.runner(together), specimen.runner(replace(prepared, block=1)))
     except Exception as error:
         difference = describe_error(error)
     if not difference:
         return None
     with global_generators.other_seeds():
-        draws = not ready.simulation.local.is_own and exact_difference(specimen.expected, specimen.run(ready))
+        draws = not prepared.simulation.local.is_own and exact_difference(
+            specimen.expected, specimen.run(prepared)
+        )
     return Breach(f"with one client in a block, {difference}", BY_KEYS if draws else BY_CLIENT)
 
 
 def ignores_ids(specimen: Specimen) -> Breach | str | None:
     """Renumbered clients give the same model, if all take part and nothing is random."""
     sim = specimen.simulation
-    ready = specimen.ready
+    prepared = specimen.prepared
     is_placed = any(clients.gossips for clients in specimen.cohorts) or getattr(sim.rule, "groups", 1) != 1
-    if is_placed or ready.kinds or ready.times or any(hasattr(part, "hostile") for part in sim.uplink):
+    if is_placed or prepared.kinds or prepared.times or any(hasattr(part, "hostile") for part in sim.uplink):
         return "a client's number decides its neighbours, group, device or role"
     if not isinstance(sim.partition, FewExamples):
         return "the experiment needs its own partition"
@@ -132,23 +136,23 @@ def ignores_ids(specimen: Specimen) -> Breach | str | None:
 
 def ignores_statistics(specimen: Specimen) -> Breach | str | None:
     """The trained weights do not depend on running statistics, unless a network runs in evaluation mode."""
-    ready = specimen.ready
-    sim = ready.simulation
-    if not ready.network.running.names or ready.kinds:
+    prepared = specimen.prepared
+    sim = prepared.simulation
+    if not prepared.network.running.names or prepared.kinds:
         return "the clients share no network with batch normalisation"
     evaluates = any(each.evaluates for clients in specimen.cohorts for each in (clients, *clients.works))
-    if evaluates or sim.local.train or sim.local.objective or ready.channel.protects:
+    if evaluates or sim.local.train or sim.local.objective or prepared.channel.protects:
         return "the method may read running statistics on purpose"
-    module = copy_network(ready.setup.module)
-    for name in ready.network.running.names:
+    module = copy_network(prepared.setup.module)
+    for name in prepared.network.running.names:
         layer = vars(module.get_submodule(name))
         layer["momentum"] = layer["momentum"] and layer["momentum"] / 10
-    other = replace(ready, setup=replace(ready.setup, module=module))
+    other = replace(prepared, setup=replace(prepared.setup, module=module))
     cure = (
         "A model's last columns are running statistics. Take norms, angles and distances of cohort.trained(rows); at "
         "the server, leave out the last server.statistics columns."
     )
-    difference = clear_difference(*(specimen.runner(each, MODEL.__eq__) for each in (ready, other)))
+    difference = clear_difference(*(specimen.runner(each, MODEL.__eq__) for each in (prepared, other)))
     return _breach("with another momentum of batch normalisation", difference, cure)
 
 
@@ -178,10 +182,10 @@ def averages_losses(specimen: Specimen) -> Breach | str | None:
 
 def ignores_probes(specimen: Specimen) -> Breach | str | None:
     """Probes change no result and no count."""
-    ready = specimen.ready
-    if not ready.simulation.probes:
+    prepared = specimen.prepared
+    if not prepared.simulation.probes:
         return "there are no probes"
-    found = specimen.run(replace(ready, simulation=ready.simulation.replaced(probes=())))
+    found = specimen.run(replace(prepared, simulation=prepared.simulation.replaced(probes=())))
     cure = "Pass measure=True in each of the probe's exchanges, and leave the server as it is."
     return _breach("without probes", exact_difference(specimen.expected, found), cure)
 
@@ -191,7 +195,7 @@ def writes_results(specimen: Specimen) -> Breach | None:
     trace = StateTrace(specimen.variables.functions)
     if specimen.variables.functions:
         with trace.following():
-            specimen.run(specimen.ready, watch=lambda _, before, after: trace.note_server(after))
+            specimen.run(specimen.prepared, watch=lambda _, before, after: trace.note_server(after))
     first, last = specimen.first_rows, specimen.last_rows
     moved = [name for name, rows in first.items() if not torch.equal(rows, last[name])]
     if dropped := trace.find_dropped(moved):
@@ -212,10 +216,10 @@ def writes_results(specimen: Specimen) -> Breach | None:
 
 def mixes_evenly(specimen: Specimen) -> Breach | str | None:
     """The rows of a topology's matrices sum to 1; or the columns, if it is ``one_way``."""
-    graphs = [part for part in vars(specimen.ready.simulation.rule).values() if isinstance(part, Topology)]
+    graphs = [part for part in vars(specimen.prepared.simulation.rule).values() if isinstance(part, Topology)]
     for graph in graphs:
         for round in range(ROUNDS):
-            matrix = graph.mixing(specimen.ready.shards.number, round)
+            matrix = graph.mixing(specimen.prepared.shards.number, round)
             axis, line = (0, "column") if graph.one_way else (1, "row")
             if not np.allclose(matrix.sum(axis), 1):
                 cure = "Use weights whose rows and columns sum to 1, such as Metropolis weights."
@@ -228,7 +232,7 @@ def describe_error(error: Exception) -> str:
     return f"the run fails ({type(error).__name__}: {str(error).partition(chr(10))[0].rstrip('.')})"
 
 
-CHEAP: dict[str, Law] = {
+CHEAP: dict[str, Invariant] = {
     "repeating": repeats,
     "resuming": resumes,
     "blocks": ignores_blocks,
@@ -237,5 +241,5 @@ CHEAP: dict[str, Law] = {
     "measuring": ignores_probes,
     "mixing": mixes_evenly,
 }
-"""The laws that need no second preparation, and that jobs try."""
-LAWS = CHEAP | {"averaging": averages_losses, "renumbering": ignores_ids}
+"""The invariants that need no second preparation, and that jobs try."""
+INVARIANTS = CHEAP | {"averaging": averages_losses, "renumbering": ignores_ids}

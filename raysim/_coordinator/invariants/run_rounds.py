@@ -11,7 +11,7 @@ from raysim._clients.hardware import global_generators
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.measuring.examples_seen import examples_seen
 from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.worker_group import RunFleet
+from raysim._coordinator.worker_group import RunWorkerGroup
 from raysim._core.server import Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.clients import Clients
@@ -28,42 +28,52 @@ class Play(NamedTuple):
     rounds: list[dict[str, float]]
 
 
-def play(ready: Prepared, fleet: RunFleet, start: Server | None = None, watch: Watch | None = None) -> Play:
-    """Run all rounds, from the initial model or another one, on a fleet that forgets its rows first."""
-    fleet.load_rows([])
-    return _go_on(ready, fleet, Play(start or Server(ready.initial()), []), ready.simulation.rounds, watch)
+def play(
+    prepared: Prepared, worker_group: RunWorkerGroup, start: Server | None = None, watch: Watch | None = None
+) -> Play:
+    """Run all rounds, from the initial model or another one, on a worker group that forgets its rows first."""
+    worker_group.load_rows([])
+    return _go_on(
+        prepared,
+        worker_group,
+        Play(start or Server(prepared.initial()), []),
+        prepared.simulation.rounds,
+        watch,
+    )
 
 
 def play_interrupted(
-    ready: Prepared,
-    fleets: Sequence[RunFleet],
+    prepared: Prepared,
+    worker_groups: Sequence[RunWorkerGroup],
     folder: Path,
     every: int,
     forget: Callable[[], None] = lambda: None,
 ) -> Play:
-    """Run all rounds on one fleet after the other, each from the checkpoint of the last.
+    """Run all rounds on one worker group after the other, each from the checkpoint of the last.
 
     Args:
-        ready: the experiment.
-        fleets: the last one runs to the end.
+        prepared: the experiment.
+        worker_groups: the last one runs to the end.
         folder: for the checkpoints.
         every: rounds on each of the others.
         forget: removes what a new process would not have.
     """
-    fleets[0].load_rows([])
-    played = _go_on(ready, fleets[0], Play(Server(ready.initial()), []), every)
-    for number, (last, fleet) in enumerate(itertools.pairwise(fleets), 2):
+    worker_groups[0].load_rows([])
+    played = _go_on(prepared, worker_groups[0], Play(Server(prepared.initial()), []), every)
+    for number, (last, worker_group) in enumerate(itertools.pairwise(worker_groups), 2):
         saved = checkpoint.save(folder, played.server, last.save_rows, {})
         forget()
-        fleet.load_rows(saved.rows())
-        until = ready.simulation.rounds if number == len(fleets) else number * every
-        played = _go_on(ready, fleet, Play(saved.server(ready.P), played.rounds), until)
+        worker_group.load_rows(saved.rows())
+        until = prepared.simulation.rounds if number == len(worker_groups) else number * every
+        played = _go_on(prepared, worker_group, Play(saved.server(prepared.P), played.rounds), until)
     return played
 
 
-def _go_on(ready: Prepared, fleet: RunFleet, played: Play, until: int, watch: Watch | None = None) -> Play:
-    sim = ready.simulation
-    run = Coordinator(ready, fleet)
+def _go_on(
+    prepared: Prepared, worker_group: RunWorkerGroup, played: Play, until: int, watch: Watch | None = None
+) -> Play:
+    sim = prepared.simulation
+    run = Coordinator(prepared, worker_group)
     run.server = played.server
     rounds = list(played.rounds)
     while run.server.round < until:
@@ -73,7 +83,7 @@ def _go_on(ready: Prepared, fleet: RunFleet, played: Play, until: int, watch: Wa
             run.probe(clients, after=False)
             run.server = run.step(before, clients)
             run.probe(clients, after=True)
-        examples = examples_seen(clients, sim.local, ready.shards.sizes_N)
+        examples = examples_seen(clients, sim.local, prepared.shards.sizes_N)
         counts = {"bits_up": clients.bits_up, "bits_down": clients.bits_down, "examples_seen": examples}
         rounds.append(clients.measured() | counts)
         if watch:

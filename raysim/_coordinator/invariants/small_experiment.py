@@ -1,4 +1,4 @@
-"""A small copy of an experiment, with its own network and parts, on which laws take a fraction of a second each."""
+"""A small copy of an experiment, with its network and components, on which an invariant is checked in a moment."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from raysim._coordinator.invariants.run_rounds import Play, Watch, play
 from raysim._coordinator.preparation.preparation_cache import Reuse
 from raysim._coordinator.prepare import Prepared, prepare
 from raysim._coordinator.rounds.unused_settings import check_training
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import streams
 from raysim._core.interfaces import Dataset, Partition
 from raysim._core.placement import Placement
@@ -94,11 +94,11 @@ def shrink(sim: Simulation, level: int, device: str = "cpu") -> Simulation:
         )
         changes["cohort"] = None if has_all else 0.7
     if level < 3:
-        # Some laws renumber or repeat the examples of each client, who must own them for that.
+        # Some invariants renumber or repeat the examples of each client, who must own them for that.
         shared = find_shared(sim.partition)
         partition = IID(shared.clients) if shared and shared is sim.partition else sim.partition
         changes["partition"] = FewExamples(partition, has_all_clients=level == 2)
-    form = "auto" if sim.execution.form in ("compiled", "fastest", "fused") else sim.execution.form
+    backend = "auto" if sim.execution.form in ("compiled", "fastest", "fused") else sim.execution.form
     return sim.replaced(
         rounds=ROUNDS,
         stop=(),
@@ -106,7 +106,7 @@ def shrink(sim: Simulation, level: int, device: str = "cpu") -> Simulation:
         record=None,
         evaluate_every=1,
         evaluation=Evaluation(statistics=sim.evaluation.statistics),
-        execution=replace(sim.execution, form=form),
+        execution=replace(sim.execution, form=backend),
         placement=replace(Placement(), device=device),
         **changes,
     )
@@ -134,11 +134,11 @@ def leave_no_trace(variables: SavedVariables) -> Iterator[None]:
         yield
 
 
-class _NudgingFleet(LocalFleet):
+class _PerturbingWorkerGroup(LocalWorkerGroup):
     """Changes the last bits of sums, as another order of addition does. Quantised rows hide a nudge of the model."""
 
-    def __init__(self, ready: Prepared, start: int) -> None:
-        super().__init__(ready.setup, ready.device)
+    def __init__(self, prepared: Prepared, start: int) -> None:
+        super().__init__(prepared.setup, prepared.device)
         self._start = start
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
@@ -174,29 +174,31 @@ class Specimen:
 
     def _run_first(self, found: SharedState) -> None:
         self._found = found
-        self.ready = ready = self.prepare(self.simulation)
+        self.prepared = prepared = self.prepare(self.simulation)
         if np.isfinite(self._most_flops):
-            examples = ROUNDS * ready.cohort * ready.simulation.local.work_of(ready.shards.sizes_N).mean()
+            examples = (
+                ROUNDS * prepared.cohort * prepared.simulation.local.work_of(prepared.shards.sizes_N).mean()
+            )
             if (
-                ready.large
-                or examples * training_flops(ready.network, ready.setup.dataset) > self._most_flops
+                prepared.large
+                or examples * training_flops(prepared.network, prepared.setup.dataset) > self._most_flops
             ):
                 raise TooLarge("The network is too large for a quick check.")
         self.cohorts: list[Clients | Arrivals] = []
         self.first_rows: Observed = {}
-        fleet = LocalFleet(ready.setup, ready.device)
+        worker_group = LocalWorkerGroup(prepared.setup, prepared.device)
 
         def watch(clients: Clients | Arrivals, before: Server, after: Server) -> None:
-            check_training(ready, clients, before, after)
+            check_training(prepared, clients, before, after)
             self.cohorts.append(clients)
             if not before.round:
-                self.first_rows = observe_rows(fleet.host.rows, clients.ids)
+                self.first_rows = observe_rows(worker_group.worker.rows, clients.ids)
 
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", UserWarning)
-            self.expected = self.run(ready, 0, fleet, watch)
+            self.expected = self.run(prepared, 0, worker_group, watch)
         self.warnings = list(dict.fromkeys(str(each.message) for each in caught))
-        self.last_rows = observe_rows(fleet.host.rows, self.cohorts[0].ids)
+        self.last_rows = observe_rows(worker_group.worker.rows, self.cohorts[0].ids)
 
     @classmethod
     def of(
@@ -229,7 +231,7 @@ class Specimen:
 
     def steps_of_epochs(self, sim: Simulation) -> int:
         """Return about how many steps a client of the whole experiment takes in its epochs."""
-        size = len(self.ready.setup.dataset.y_train) // getattr(sim.partition, "clients", 1)
+        size = len(self.prepared.setup.dataset.y_train) // getattr(sim.partition, "clients", 1)
         return (sim.local.epochs or 1) * -(-size // (sim.local.batch_size or max(size, 1)))
 
     def prepare(self, simulation: Simulation) -> Prepared:
@@ -238,30 +240,38 @@ class Specimen:
         return prepare(simulation, found=self._found)
 
     def run(
-        self, ready: Prepared, start: int = 0, fleet: LocalFleet | None = None, watch: Watch | None = None
+        self,
+        prepared: Prepared,
+        start: int = 0,
+        worker_group: LocalWorkerGroup | None = None,
+        watch: Watch | None = None,
     ) -> Observed:
         """Run a variant from a start; see ``nudge_model``."""
         self.variables.restore()
-        fleet = fleet or _NudgingFleet(ready, start)
-        x_P = nudge_model(ready.initial(), start)
-        return observe(ready, fleet, play(ready, fleet, Server(x_P.clone()), watch), x_P)
+        worker_group = worker_group or _PerturbingWorkerGroup(prepared, start)
+        x_P = nudge_model(prepared.initial(), start)
+        return observe(prepared, worker_group, play(prepared, worker_group, Server(x_P.clone()), watch), x_P)
 
-    def runner(self, ready: Prepared, keeps: Callable[[str], bool] = bool) -> Callable[[int], Observed]:
+    def runner(self, prepared: Prepared, keeps: Callable[[str], bool] = bool) -> Callable[[int], Observed]:
         """Return an argument of ``clear_difference``, for the results whose names it keeps."""
 
         def run(start: int) -> Observed:
-            observed = self.expected if ready is self.ready and not start else self.run(ready, start)
+            observed = self.expected if prepared is self.prepared and not start else self.run(prepared, start)
             return {name: value for name, value in observed.items() if keeps(name)}
 
         return run
 
 
-def observe(ready: Prepared, fleet: LocalFleet, played: Play, initial_P: torch.Tensor) -> Observed:
+def observe(
+    prepared: Prepared, worker_group: LocalWorkerGroup, played: Play, initial_P: torch.Tensor
+) -> Observed:
     """Return the change of the trained weights, the state of clients and server, and the metrics."""
-    rows = observe_rows(fleet.host.rows, np.arange(ready.shards.number))
-    rows |= observe_server(played.server, initial_P, ready.statistics)
+    rows = observe_rows(worker_group.worker.rows, np.arange(prepared.shards.number))
+    rows |= observe_server(played.server, initial_P, prepared.statistics)
     return (
-        {MODEL: ready.layout.trained(played.server.x_P - initial_P)} | rows | observe_metrics(played.rounds)
+        {MODEL: prepared.layout.trained(played.server.x_P - initial_P)}
+        | rows
+        | observe_metrics(played.rounds)
     )
 
 

@@ -15,18 +15,18 @@ from raysim.rules import AsyncDiLoCo
 
 
 def read_choices(manifest: Mapping[str, Any]) -> ResumeChoices:
-    """Return what a checkpoint's manifest records of device, form, block and networks."""
-    form = manifest.get("form")
+    """Return what a checkpoint's manifest records of device, backend, block and networks."""
+    backend = manifest.get("form")
     # Early formats have no device; only CPUs run the form "fused".
-    device = manifest.get("device") or {"fused": "cpu"}.get(form or "")
+    device = manifest.get("device") or {"fused": "cpu"}.get(backend or "")
     began_on_gpu = device == "cuda"
     if "origin" in manifest:  # a trial's checkpoint has none
         began_on_gpu = manifest["origin"].get("machine", {}).get("gpu", "none") != "none"
     network = manifest.get("network")
     if network is None:
-        return ResumeChoices(began_on_gpu, device, form, manifest.get("block"))
+        return ResumeChoices(began_on_gpu, device, backend, manifest.get("block"))
     kinds = tuple((_read_facts(kind), kind["form"]) for kind in network.get("kinds", ()))
-    return ResumeChoices(began_on_gpu, device, form, manifest.get("block"), _read_facts(network), kinds)
+    return ResumeChoices(began_on_gpu, device, backend, manifest.get("block"), _read_facts(network), kinds)
 
 
 def _read_facts(tree: Mapping[str, Any]) -> KnownFacts:

@@ -1,4 +1,4 @@
-"""Runs that an earlier release began: what that release computed wrongly, and its checkpoints in today's form."""
+"""Runs that an earlier release began: what that release computed wrongly, and its checkpoints in today's backend."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ _BY_COORDINATE = ("Mean", "Median", "TrimmedMean")
 """Aggregators that compare no whole rows."""
 
 
-def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoint:
+def upgrade_checkpoint(last: Checkpoint, prepared: Prepared, place: Path | str) -> Checkpoint:
     """Return a checkpoint as this release uses it.
 
     Warn if the release that began the run computed something wrong, since the run then has another end than it
@@ -84,19 +84,19 @@ def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> 
 
     Args:
         last: the checkpoint.
-        ready: the experiment.
+        prepared: the experiment.
         place: the run's folder as the user named it.
     """
     format = last.manifest.get("format", 1)
     faults = [
-        *(_wrong_in_format_1(last, ready) if format < 2 else ()),
-        *(_wrong_in_format_2(ready) if format < 3 else ()),
-        *(_wrong_in_format_3(ready) if format < 4 else ()),
-        *(wrong_in_format_4(ready) if format < 5 else ()),
-        *(wrong_in_format_5(ready) if format < 6 else ()),
-        *(wrong_in_format_6(ready) if format < 7 else ()),
-        *(wrong_in_format_7(ready.simulation, ready.network.statistics > 0) if format < 8 else ()),
-        *(wrong_in_format_8(ready.simulation.rule, ready.statistics > 0) if format < 9 else ()),
+        *(_wrong_in_format_1(last, prepared) if format < 2 else ()),
+        *(_wrong_in_format_2(prepared) if format < 3 else ()),
+        *(_wrong_in_format_3(prepared) if format < 4 else ()),
+        *(wrong_in_format_4(prepared) if format < 5 else ()),
+        *(wrong_in_format_5(prepared) if format < 6 else ()),
+        *(wrong_in_format_6(prepared) if format < 7 else ()),
+        *(wrong_in_format_7(prepared.simulation, prepared.network.statistics > 0) if format < 8 else ()),
+        *(wrong_in_format_8(prepared.simulation.rule, prepared.statistics > 0) if format < 9 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -106,22 +106,26 @@ def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> 
             ReproducibilityWarning,
             stacklevel=3,
         )
-    return _without_statistics(last, ready.P, ready.statistics) if format < 3 and ready.statistics else last
+    return (
+        _without_statistics(last, prepared.P, prepared.statistics)
+        if format < 3 and prepared.statistics
+        else last
+    )
 
 
-def wrong_in_format_4(ready: Prepared) -> Iterator[str]:
+def wrong_in_format_4(prepared: Prepared) -> Iterator[str]:
     """Yield what the releases up to format 4 got wrong in an experiment."""
-    yield from wrong_privacy_in_format_4(ready)
-    yield from wrong_metrics_in_format_4(ready)
-    yield from wrong_costs_in_format_4(ready)
-    yield from wrong_augmentation_in_format_4(ready.simulation.data)
+    yield from wrong_privacy_in_format_4(prepared)
+    yield from wrong_metrics_in_format_4(prepared)
+    yield from wrong_costs_in_format_4(prepared)
+    yield from wrong_augmentation_in_format_4(prepared.simulation.data)
 
 
-def wrong_in_format_5(ready: Prepared) -> Iterator[str]:
+def wrong_in_format_5(prepared: Prepared) -> Iterator[str]:
     """Yield what the releases up to format 5 got wrong in an experiment. Audits find wrong networks."""
-    yield from wrong_own_code_in_format_5(ready)
-    yield from wrong_matches_in_format_5(ready)
-    yield from wrong_rules_in_format_5(ready)
+    yield from wrong_own_code_in_format_5(prepared)
+    yield from wrong_matches_in_format_5(prepared)
+    yield from wrong_rules_in_format_5(prepared)
 
 
 def wrong_in_format_8(rule: Rule, has_statistics: bool = False) -> Iterator[str]:
@@ -170,20 +174,20 @@ def wrong_in_stacks(simulation: Simulation) -> bool:
     return any(getattr(rule, name) != value for name, value in adds_the_mean.get(type(rule), {}).items())
 
 
-def _wrong_in_format_1(last: Checkpoint, ready: Prepared) -> Iterator[str]:
-    if _abstains(ready.simulation):
+def _wrong_in_format_1(last: Checkpoint, prepared: Prepared) -> Iterator[str]:
+    if _abstains(prepared.simulation):
         yield "Sign sent +1 for a number that is exactly zero, instead of 0"
     for file in last.rows():
         rows = load_file(file)
         # That release kept clients' first rows. Only those of optimisers never change during a run.
         fills = [n for n in rows if n.startswith("fill.") and not n.startswith("fill.optimizer.")]
-        if len(rows["ids"]) < ready.shards.number and any(rows[name].any() for name in fills):
+        if len(rows["ids"]) < prepared.shards.number and any(rows[name].any() for name in fills):
             yield "clients that take part for the first time began with the first model instead of the latest"
             return
 
 
-def _wrong_in_format_2(ready: Prepared) -> Iterator[str]:
-    simulation, statistics = ready.simulation, ready.statistics > 0
+def _wrong_in_format_2(prepared: Prepared) -> Iterator[str]:
+    simulation, statistics = prepared.simulation, prepared.statistics > 0
     if statistics and (simulation.uplink or simulation.downlink or _used_statistics(simulation.rule)):
         yield "running statistics of batch normalisation were compressed, compared or moved like weights"
     if statistics and simulation.evaluation.statistics == "reestimated":
@@ -218,9 +222,9 @@ def _wrong_times_in_format_2(simulation: Simulation, devices: Devices) -> Iterat
             yield "clients whose messages differ in length were all timed by one of them"
 
 
-def _wrong_in_format_3(ready: Prepared) -> Iterator[str]:
-    simulation, augment = ready.simulation, ready.setup.dataset.augment
-    yield from _wrong_training_in_format_3(ready)
+def _wrong_in_format_3(prepared: Prepared) -> Iterator[str]:
+    simulation, augment = prepared.simulation, prepared.setup.dataset.augment
+    yield from _wrong_training_in_format_3(prepared)
     yield from _wrong_rules_in_format_3(simulation)
     if augment is not None:
         yield from _wrong_images_in_format_3(simulation, augment)
@@ -228,17 +232,21 @@ def _wrong_in_format_3(ready: Prepared) -> Iterator[str]:
         yield from _wrong_times_in_format_3(simulation, simulation.devices)
 
 
-def _wrong_training_in_format_3(ready: Prepared) -> Iterator[str]:
-    simulation, network, optimizer = ready.simulation, ready.network, ready.simulation.local.optimizer
+def _wrong_training_in_format_3(prepared: Prepared) -> Iterator[str]:
+    simulation, network, optimizer = (
+        prepared.simulation,
+        prepared.network,
+        prepared.simulation.local.optimizer,
+    )
     if network.hooked:
         yield "hooks on the gradients of parameters were not called"
     if any(layer._forward_hooks or layer._forward_pre_hooks for layer in network.dropouts.values()):
         yield "hooks on dropout layers were not called"
     if network.facts.unused and getattr(optimizer, "weight_decay", 0):
         yield "weight decay shrank parameters that get no gradient"
-    if unit_was_doubled(ready):
+    if unit_was_doubled(prepared):
         yield "the unit of the targets was applied twice to a network from an earlier run"
-    if ready.setup.dataset.notes.get("transparent_images"):
+    if prepared.setup.dataset.notes.get("transparent_images"):
         yield "transparent pixels of images had the colour that is hidden below them"
     if isinstance(optimizer, SAM):
         yield "the move uphill was too long if a gradient was shorter than 1e-19"
@@ -312,23 +320,23 @@ def _unit_was_missed(part: object, field: str) -> bool:
     return not re.search(rf".[_ ]{re.escape(split(header)[1])}$|[)\]]$", header)
 
 
-def unit_was_doubled(ready: Prepared) -> bool:
+def unit_was_doubled(prepared: Prepared) -> bool:
     """Return whether the network had the unit of standardised targets before this run gave it that."""
-    if not isinstance(ready.setup.dataset.loss, Standardized) or not is_users(ready.simulation.model):
+    if not isinstance(prepared.setup.dataset.loss, Standardized) or not is_users(prepared.simulation.model):
         return False
-    with torch_generator.seeded(streams.key(ready.simulation.seed, "model")):
-        return building.has_unit(ready.simulation.model.build(ready.setup.dataset))
+    with torch_generator.seeded(streams.key(prepared.simulation.seed, "model")):
+        return building.has_unit(prepared.simulation.model.build(prepared.setup.dataset))
 
 
-def as_corrected(then: Origin, now: Origin, ready: Prepared, format: int) -> Origin:
+def as_corrected(then: Origin, now: Origin, prepared: Prepared, format: int) -> Origin:
     """Return what a run began with, with today's fingerprints of what the release with its format got wrong."""
     if format > 3:
         return then
-    if ready.setup.dataset.notes.get("transparent_images"):
+    if prepared.setup.dataset.notes.get("transparent_images"):
         images = {name: now["data"][name] for name in ("x_train", "x_test")}
         if all(then["data"].get(name, {}).get("kind") == new["kind"] for name, new in images.items()):
             then = {**then, "data": then["data"] | images, "outputs": now["outputs"], "corrected": True}
-    return {**then, "outputs": now["outputs"], "corrected": True} if unit_was_doubled(ready) else then
+    return {**then, "outputs": now["outputs"], "corrected": True} if unit_was_doubled(prepared) else then
 
 
 def _abstains(simulation: Simulation) -> bool:

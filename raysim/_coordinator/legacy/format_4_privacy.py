@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from raysim._coordinator.prepare import Prepared
 
 
-def wrong_privacy_in_format_4(ready: Prepared) -> Iterator[str]:
+def wrong_privacy_in_format_4(prepared: Prepared) -> Iterator[str]:
     """Yield a clause for each fault of clipping or privacy that may have affected an experiment."""
-    simulation = ready.simulation
+    simulation = prepared.simulation
     for column in epsilon_columns(simulation):
-        for fault in wrong_epsilon(ready, column):
+        for fault in wrong_epsilon(prepared, column):
             yield f"{column} {fault} (do not rely on its stored values; it is NaN from here on)"
     if simulation.keep and EPSILON in epsilon_columns(simulation):
         yield "the server's model held the mean of the clients' kept layers, which epsilon did not cover"
@@ -32,9 +32,9 @@ def wrong_privacy_in_format_4(ready: Prepared) -> Iterator[str]:
         yield "AdaptiveClip followed the rows that a later transform had clipped"
 
 
-def wrong_epsilon(ready: Prepared, column: str) -> Iterator[str]:
+def wrong_epsilon(prepared: Prepared, column: str) -> Iterator[str]:
     """Yield what was wrong with a column of ε, or was not checked."""
-    simulation = ready.simulation
+    simulation = prepared.simulation
     reads_losses = isinstance(simulation.rule, GossipAGA) or isinstance(
         simulation.selection, (Oort, PowerOfChoice)
     )
@@ -44,17 +44,17 @@ def wrong_epsilon(ready: Prepared, column: str) -> Iterator[str]:
     if has_own_code((simulation.rule, simulation.uplink, selection)):
         yield "was reported without a check of what the user's components read"
     if column == EPSILON:
-        yield from _wrong_for_clients(ready)
+        yield from _wrong_for_clients(prepared)
 
 
-def _wrong_for_clients(ready: Prepared) -> Iterator[str]:
-    simulation = ready.simulation
+def _wrong_for_clients(prepared: Prepared) -> Iterator[str]:
+    simulation = prepared.simulation
     before, mechanism = mechanism_of(simulation)
     assert mechanism is not None
     loses = simulation.waiting or (simulation.devices and simulation.devices.loses)
-    samples = loses or ready.cohort < ready.shards.number
+    samples = loses or prepared.cohort < prepared.shards.number
     by_speed = simulation.local.work == "equal time"
-    if ready.statistics and simulation.evaluation.statistics == "reestimated":
+    if prepared.statistics and simulation.evaluation.statistics == "reestimated":
         yield "did not cover the re-estimated statistics in the model"
     if any(isinstance(part, AdaptiveClip) for part in before):
         yield "did not cover the AdaptiveClip before the mechanism"
@@ -64,7 +64,7 @@ def _wrong_for_clients(ready: Prepared) -> Iterator[str]:
     if mechanism.at == "server" and samples and equal and by_speed:
         yield "took cohorts as secret, although the clients' steps depend on them"
     remembers = any(getattr(part, "remembers", False) for part in before)
-    poisson = secret_size(simulation, ready.shards.number) and not remembers
+    poisson = secret_size(simulation, prepared.shards.number) and not remembers
     hidden = mechanism.at == "server" and equal and not by_speed and (poisson or not samples)
     if mechanism.neighbours == "add_or_remove" and not hidden:
         yield "for add_or_remove ignored that a client changes the cohort or the weights"

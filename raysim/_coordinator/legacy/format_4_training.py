@@ -23,38 +23,38 @@ if TYPE_CHECKING:
 SAME_BATCHES = "clients without shuffling began with the same batches in every round"
 
 
-def wrong_costs_in_format_4(ready: Prepared) -> Iterator[str]:
+def wrong_costs_in_format_4(prepared: Prepared) -> Iterator[str]:
     """Yield the faults that a run had, or may have had in its user's code."""
-    simulation, local, devices = ready.simulation, ready.simulation.local, ready.simulation.devices
+    simulation, local, devices = prepared.simulation, prepared.simulation.local, prepared.simulation.devices
     if local.keeps_place:
-        batches_N = -(-ready.shards.sizes_N // (local.examples_per_step or 1))
+        batches_N = -(-prepared.shards.sizes_N // (local.examples_per_step or 1))
         if (
             (local.steps_of(batches_N) % batches_N.clip(1)).any()
             or local.work != "equal steps"
             or isinstance(simulation.rule, (Scaffnew, AsyncDiLoCo))
         ):
             yield SAME_BATCHES
-    if local.train and local.batch_size and drops_last(ready.setup.dataset):
+    if local.train and local.batch_size and drops_last(prepared.setup.dataset):
         yield "a training function got the last, smaller batch of a DataLoader with drop_last"
-    if ready.network.by_token and local.privacy is None:
+    if prepared.network.by_token and local.privacy is None:
         yield "sequences with labels of -100 all weighed alike in a step, whatever their number of tokens"
-    if devices and devices.flops and has_frozen(ready.network):
+    if devices and devices.flops and has_frozen(prepared.network):
         yield "frozen layers took the simulated time of trained ones"
-    if _muon_trains_experts(ready):
+    if _muon_trains_experts(prepared):
         yield "Muon took the tensor of all experts for one matrix"
     yield from (fault for fault in wrong_in_experiment(simulation) if fault != SAME_BATCHES)
 
 
-def _muon_trains_experts(ready: Prepared) -> bool:
+def _muon_trains_experts(prepared: Prepared) -> bool:
     """Return whether Muon, at the clients or at the server, makes the step of a tensor of experts orthogonal."""
-    shapes = ready.layout.parameters
-    local = ready.simulation.local
+    shapes = prepared.layout.parameters
+    local = prepared.simulation.local
     groups = groups_of(local.optimizer, local.layers, {name: len(shape) for name, shape in shapes.items()})
     return any(
         isinstance(part, Muon) and is_matrix(name, shapes, part.matrices)
         for name, group in zip(shapes, groups, strict=True)
         if name in shapes.experts
-        for part in (group.optimizer, *vars(ready.simulation.rule).values())
+        for part in (group.optimizer, *vars(prepared.simulation.rule).values())
     )
 
 
@@ -79,10 +79,10 @@ def wrong_in_experiment(simulation: Simulation) -> Iterator[str]:
         yield "quantised messages on a ring had the time and bits of an all-gather"
 
 
-def wrong_metrics_in_format_4(ready: Prepared) -> Iterator[str]:
+def wrong_metrics_in_format_4(prepared: Prepared) -> Iterator[str]:
     """Yield a clause for each fault in the metrics or the early stop of a run."""
-    yield from wrong_patience(ready.simulation)
-    yield from _wrong_loss(ready)
+    yield from wrong_patience(prepared.simulation)
+    yield from _wrong_loss(prepared)
 
 
 def wrong_patience(simulation: Simulation) -> Iterator[str]:
@@ -92,6 +92,6 @@ def wrong_patience(simulation: Simulation) -> Iterator[str]:
         yield "patience watched the server's model instead of the clients' own"
 
 
-def _wrong_loss(ready: Prepared) -> Iterator[str]:
-    if check_guessed_loss(ready).left_out:
+def _wrong_loss(prepared: Prepared) -> Iterator[str]:
+    if check_guessed_loss(prepared).left_out:
         yield "the column loss was a guess that may not fit the training function"

@@ -28,12 +28,13 @@ if TYPE_CHECKING:
 _HAD_NO_NAMES = (Arrays, Npz, OnDisk, OwnData, Text)
 
 
-def wrong_matches_in_format_5(ready: Prepared) -> Iterator[str]:
+def wrong_matches_in_format_5(prepared: Prepared) -> Iterator[str]:
     """Yield the faults that a run had."""
-    sim, dataset = ready.simulation, ready.setup.dataset
-    roster = roster_of(dataset, ready.shards, who_trains(sim.evaluation, ready.shards, sim.seed))
+    sim, dataset = prepared.simulation, prepared.setup.dataset
+    roster = roster_of(dataset, prepared.shards, who_trains(sim.evaluation, prepared.shards, sim.seed))
     if any(
-        _had_other_rows(part, ready, roster) for part in (vars(sim.devices).values() if sim.devices else ())
+        _had_other_rows(part, prepared, roster)
+        for part in (vars(sim.devices).values() if sim.devices else ())
     ):
         yield "clients got the devices of a table by their positions, and not by their names"
     if isinstance(dataset.items, GivenLoaders) and len(dataset.items.train.names) == 1:
@@ -44,8 +45,8 @@ def wrong_matches_in_format_5(ready: Prepared) -> Iterator[str]:
     # Other functions that returned such arrays were warned of while they ran.
     if sim.local.train and _may_call_flower(sim.local.train.code()):
         yield "changes or gradients that a Flower client returned were taken for its weights, if it returned any"
-    if sim.devices and sim.devices.flops and not ready.network.facts.uncalled:
-        counts = {training_flops(ready.network, dataset, as_released) for as_released in (False, True)}
+    if sim.devices and sim.devices.flops and not prepared.network.facts.uncalled:
+        counts = {training_flops(prepared.network, dataset, as_released) for as_released in (False, True)}
         if len(counts) > 1:
             yield "Devices.flops miscounted some products, such as those of experts or sparse matrices"
 
@@ -55,12 +56,12 @@ def _may_call_flower(code: object) -> bool:
     return any("flower" in (f.__module__ or "") or "flower" in f.__code__.co_names for f in functions)
 
 
-def _had_other_rows(part: object, ready: Prepared, roster: Roster) -> bool:
+def _had_other_rows(part: object, prepared: Prepared, roster: Roster) -> bool:
     """Return whether a table went by position, where names now give another order."""
     if not isinstance(part, (Distribution, Availability)):
         return False
-    if not isinstance(ready.simulation.data, _HAD_NO_NAMES):
-        names_N = owner_names(ready.setup.dataset, ready.shards)
+    if not isinstance(prepared.simulation.data, _HAD_NO_NAMES):
+        names_N = owner_names(prepared.setup.dataset, prepared.shards)
         if names_N is not None and set(names_N) & set(part.names()):
             return False
     row_N = rows_by_name(part, roster)
@@ -73,27 +74,27 @@ def _is_reordered(row_N: np.ndarray | None, roster: Roster) -> bool:
     return row_N is not None and not np.array_equal(row_N, np.flatnonzero(roster.trains_M))
 
 
-def wrong_own_code_in_format_5(ready: Prepared) -> Iterator[str]:
+def wrong_own_code_in_format_5(prepared: Prepared) -> Iterator[str]:
     """Yield the faults that a run had. Wrong weights of clients change its data: see ``reader_corrections.py``."""
-    sim = ready.simulation
-    if sim.local.train and sim.evaluation.function is None and runs_across_examples(ready):
+    sim = prepared.simulation
+    if sim.local.train and sim.evaluation.function is None and runs_across_examples(prepared):
         yield "a network that takes time as the first axis was measured across the test examples"
-    if sim.local.is_own and generator_seeding.found_in(ready.setup.module):
+    if sim.local.is_own and generator_seeding.found_in(prepared.setup.module):
         yield "a random generator in the network drew the same numbers for every client and round"
-    if _had_unseeded_generators(ready):
+    if _had_unseeded_generators(prepared):
         yield "random generators in a function or deep inside a data set were not seeded"
 
 
-def _had_unseeded_generators(ready: Prepared) -> bool:
+def _had_unseeded_generators(prepared: Prepared) -> bool:
     """Return whether the functions or the first client's data reach a generator that was not found."""
-    sim = ready.simulation
+    sim = prepared.simulation
     functions = [part.code() for part in (sim.local.train, sim.evaluation.function) if part]
     if any(generator_seeding.is_generator(found) for found in generator_seeding.found_in(functions).values()):
         return True
-    items = ready.setup.dataset.items
+    items = prepared.setup.dataset.items
     if items is None or not functions:
         return False
-    found = generator_seeding.found_in(items(*ready.shards.start_N[:2].tolist()))
+    found = generator_seeding.found_in(items(*prepared.shards.start_N[:2].tolist()))
     was_seeded = lambda place: isinstance(place, int) and isinstance(items, GivenLoaders)
     return any(
         generator_seeding.is_generator(each) and not was_seeded(place) for place, each in found.items()

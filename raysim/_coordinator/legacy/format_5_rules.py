@@ -35,27 +35,27 @@ if TYPE_CHECKING:
 _EXAMPLES = 8  # enough for dropout to show
 
 
-def wrong_rules_in_format_5(ready: Prepared) -> Iterator[str]:
+def wrong_rules_in_format_5(prepared: Prepared) -> Iterator[str]:
     """Yield a clause for each fault that a run had, or may have had in its user's code."""
-    rule = ready.simulation.rule
+    rule = prepared.simulation.rule
     name = type(rule).__name__
-    if _read_estimated_statistics(ready):
+    if _read_estimated_statistics(prepared):
         yield "training went on with the running statistics that an evaluation had estimated"
-    if any(trait(rule, "weight_factors")(kind) is not None for kind in ready.kinds or ()):
+    if any(trait(rule, "weight_factors")(kind) is not None for kind in prepared.kinds or ()):
         yield "narrow clients were measured without the scaler that they trained with"
     if isinstance(rule, CFL) and rule.eps1 is None:
         yield "CFL tested the cosines of single rounds, and so split true groups"
-    if isinstance(rule, (MOON, FedProto)) and _drops_features(ready):
+    if isinstance(rule, (MOON, FedProto)) and _drops_features(prepared):
         yield f"{name} compared features after dropout"
-    if _took_outputs_for_logits(ready):
+    if _took_outputs_for_logits(prepared):
         yield f"{name} took the network's probabilities, or their logarithms, for logits"
-    if _shifts(ready) and _smooths(ready):
+    if _shifts(prepared) and _smooths(prepared):
         yield f"label smoothing under {name} raised the scores of labels that a client lacks or rarely has"
 
 
-def _read_estimated_statistics(ready: Prepared) -> bool:
-    simulation = ready.simulation
-    if simulation.evaluation.statistics != "reestimated" or not ready.statistics:
+def _read_estimated_statistics(prepared: Prepared) -> bool:
+    simulation = prepared.simulation
+    if simulation.evaluation.statistics != "reestimated" or not prepared.statistics:
         return False
     rule = simulation.rule
     parts = rule, simulation.selection
@@ -64,40 +64,40 @@ def _read_estimated_statistics(ready: Prepared) -> bool:
     return is_users or reads or rule.personal or rule.own_models
 
 
-def _shifts(ready: Prepared) -> bool:
-    rule = ready.simulation.rule
+def _shifts(prepared: Prepared) -> bool:
+    rule = prepared.simulation.rule
     return (isinstance(rule, FedLC) and rule.tau > 0) or (isinstance(rule, FedRoD) and rule.gamma > 0)
 
 
-def _took_outputs_for_logits(ready: Prepared) -> bool:
-    rule = ready.simulation.rule
-    if _shifts(ready) or isinstance(rule, FedProto) or (isinstance(rule, HeteroFL) and rule.by_label):
-        return find_head(ready.network).scores is not Scores.LOGITS
+def _took_outputs_for_logits(prepared: Prepared) -> bool:
+    rule = prepared.simulation.rule
+    if _shifts(prepared) or isinstance(rule, FedProto) or (isinstance(rule, HeteroFL) and rule.by_label):
+        return find_head(prepared.network).scores is not Scores.LOGITS
     if isinstance(rule, (FedDF, FedGen)) or (isinstance(rule, FjORD) and rule.distil):
-        return find_head(ready.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS)
+        return find_head(prepared.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS)
     return False
 
 
-def _initial_net(ready: Prepared) -> Net:
-    network = ready.network
+def _initial_net(prepared: Prepared) -> Net:
+    network = prepared.network
     return Net(network, network.split_row(network.initial()), find_head(network), streams.key("corrections"))
 
 
 @torch.no_grad()
-def _drops_features(ready: Prepared) -> bool:
-    if not ready.network.draws:
+def _drops_features(prepared: Prepared) -> bool:
+    if not prepared.network.draws:
         return False
-    x_B = as_tensor(ready.setup.dataset.x_train[:_EXAMPLES])
-    dropped, undropped = _initial_net(ready), _initial_net(ready)  # they draw the same numbers
-    ready.network.train(True)
+    x_B = as_tensor(prepared.setup.dataset.x_train[:_EXAMPLES])
+    dropped, undropped = _initial_net(prepared), _initial_net(prepared)  # they draw the same numbers
+    prepared.network.train(True)
     return not torch.equal(
         dropped.features(x_B.clone()), undropped.features(x_B.clone(), before_dropout=True)
     )
 
 
-def _smooths(ready: Prepared) -> bool:
-    data = ready.setup.dataset
-    net = _initial_net(ready)
+def _smooths(prepared: Prepared) -> bool:
+    data = prepared.setup.dataset
+    net = _initial_net(prepared)
     like_B = torch.zeros(1, data.outputs)
     loss_of = lambda logit_BK, y_B: net.loss(net.scores.outputs(logit_BK, like_B), y_B)
     return smooths_labels(loss_of, as_tensor(data.y_train[:1]), max(data.outputs, 2), "This rule")

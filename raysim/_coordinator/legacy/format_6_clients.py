@@ -51,16 +51,16 @@ def data_of_format_6(simulation: Simulation) -> tuple[Dataset, str] | None:
     return None
 
 
-def wrong_in_format_6(ready: Prepared) -> Iterator[str]:
+def wrong_in_format_6(prepared: Prepared) -> Iterator[str]:
     """Yield the faults that a run had, and that do not show in its data."""
-    sim = ready.simulation
-    if fault := describe_second_sigmoid(ready.network):  # it cannot be corrected within a run
+    sim = prepared.simulation
+    if fault := describe_second_sigmoid(prepared.network):  # it cannot be corrected within a run
         warnings.warn(fault, ReproducibilityWarning, stacklevel=2)
     has_metrics = any(isinstance(metric, OfClasses) for metric in sim.evaluation.metrics)
-    if has_metrics and find_head(ready.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS):
+    if has_metrics and find_head(prepared.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS):
         yield "metrics took the network's probabilities for logits"
     for graph in vars(sim.rule).values():
-        if isinstance(graph, Graph) and not ready.setup.dataset.owners and ready.shards.names_N is None:
+        if isinstance(graph, Graph) and not prepared.setup.dataset.owners and prepared.shards.names_N is None:
             names = sorted({node for edge in graph.edges for node in edge if isinstance(node, str)})
             if natural_order(names) != list(range(len(names))):
                 yield "the nodes of the graph were sorted letter by letter, so that n10 came before n2"

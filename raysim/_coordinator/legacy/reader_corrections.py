@@ -17,7 +17,7 @@ from raysim._core.warning_categories import ReproducibilityWarning
 from raysim._experiment.storage import provenance
 from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Loaders, Table
 from raysim.data.image_folder import files_below
-from raysim.data.tokens.legacy.text import FAULTS, earlier_readings
+from raysim.data.tokens.legacy.text import FAULTS, legacy_readings
 
 if TYPE_CHECKING:
     from raysim._experiment.simulation import Simulation
@@ -97,7 +97,7 @@ def data_as_begun(simulation: Simulation, then: Origin | None) -> tuple[Dataset,
     """
     if then is not None and "format" in then:
         return None
-    readings = _earlier_readings(simulation)
+    readings = _legacy_readings(simulation)
     today = _fingerprints(simulation, None) if readings else None
     if then is not None and today is not None and today.items() <= then["data"].items():
         return None
@@ -105,12 +105,12 @@ def data_as_begun(simulation: Simulation, then: Origin | None) -> tuple[Dataset,
         prints = _fingerprints(simulation, read)
         if prints is not None and (then is None or prints.items() <= then["data"].items()):
             # Loading has reordered the arrays of the first reading.
-            return None if prints == today else _earlier_readings(simulation)[i]
+            return None if prints == today else _legacy_readings(simulation)[i]
     return None
 
 
-def _earlier_readings(simulation: Simulation) -> list[tuple[Dataset, str]]:
-    texts = [(read, FAULTS) for read in earlier_readings(simulation.data)]
+def _legacy_readings(simulation: Simulation) -> list[tuple[Dataset, str]]:
+    texts = [(read, FAULTS) for read in legacy_readings(simulation.data)]
     return [*texts, *filter(None, [data_of_format_6(simulation)])]
 
 

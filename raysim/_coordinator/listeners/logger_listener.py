@@ -261,7 +261,7 @@ class _RunInLogger:
             self._add(run, [row for row in rows if row["round"] <= round])
 
     def _add(self, run: LoggerRun, rows: Sequence[Row]) -> None:
-        """Log the rows that are new: after a crash or the loss of hosts some rounds are computed again."""
+        """Log the rows that are new: after a crash or the loss of workers some rounds are computed again."""
         new = [row for row in rows if row["round"] > run.last_round]
         self._round = rows[-1]["round"] if rows else self._round
         if new:

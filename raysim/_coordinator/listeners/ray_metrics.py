@@ -82,7 +82,7 @@ class Telemetry(Listener):
         now = self.clock()
         if now >= self.due:
             self.due = now + PERIOD
-            self._export(getattr(run.fleet, "actors", []))
+            self._export(getattr(run.worker_group, "actors", []))
 
     def _count(self, round: int, tally: Tally, again: bool) -> None:
         """Add the work done since the last event; none if the run went back to an earlier round."""
@@ -121,7 +121,7 @@ class Telemetry(Listener):
                 self.latest["raysim_clients_bytes"] = sum(ray.get(done))
             if not busy:
                 self.asked = [actor.resident.remote() for actor in actors]
-        except RayError:  # an actor died; the fleet replaces it
+        except RayError:  # an actor died; the worker group replaces it
             self.asked = []
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from raysim._exchange.channel.async_arrivals import Arrivals
-from raysim._exchange.channel.exchange import Exchange, Fleet, ask
+from raysim._exchange.channel.exchange import Exchange, WorkerGroup, ask
 from raysim._exchange.channel.sender import hostile_ids
 from raysim._exchange.clock.base_classes import SECOND
 from raysim._exchange.evaluation.personal_models import training_loss
@@ -21,23 +21,23 @@ if TYPE_CHECKING:
 
 
 def losses(
-    ready: Prepared, fleet: Fleet, ids_C: np.ndarray, server: Server, ended: bool = False
+    prepared: Prepared, worker_group: WorkerGroup, ids_C: np.ndarray, server: Server, ended: bool = False
 ) -> np.ndarray:
     """Return the loss of the global model on each client's training examples, [C]; clients may repeat."""
-    if not len(ids_C) or ready.network.facts.uncalled:
+    if not len(ids_C) or prepared.network.facts.uncalled:
         return np.full(len(ids_C), np.nan)
     ids, place_C = np.unique(ids_C, return_inverse=True)
-    plan = ready.plan_for(ids, server.round)
+    plan = prepared.plan_for(ids, server.round)
     if ended:
         plan = plan.after(server.round)
     shared = server.x_P, dict(server.state.kinds)
-    reports = ask(fleet, Exchange(training_loss, shared, plan, "none", measure=True)).reports
+    reports = ask(worker_group, Exchange(training_loss, shared, plan, "none", measure=True)).reports
     return reports["loss"][np.argsort(plan.ids_C)][place_C]
 
 
 def cohort_table(
-    ready: Prepared,
-    fleet: Fleet,
+    prepared: Prepared,
+    worker_group: WorkerGroup,
     clients: Clients | Arrivals,
     before: Server,
     after: Server,
@@ -46,8 +46,8 @@ def cohort_table(
     """Return a round's clients in the order of their numbers, with the columns that ``_report/columns.py`` explains.
 
     Args:
-        ready: the experiment.
-        fleet: the hosts of its clients.
+        prepared: the experiment.
+        worker_group: the workers of its clients.
         clients: the clients of the finished round.
         before: the server before the round.
         after: the server after it.
@@ -56,11 +56,14 @@ def cohort_table(
     import pandas as pd  # imported late, because it takes half a second
 
     columns: dict[str, Any] = {"client": clients.ids, "train_loss": clients.reports.get("train_loss", np.nan)}
-    if not ready.simulation.rule.own_models:
+    if not prepared.simulation.rule.own_models:
         step_P = after.x_P - before.x_P if isinstance(clients, Arrivals) else clients.step(before, after)
         known = clients.sent(step_P) if clients.number else {}
         columns |= {name: known.get(name, np.nan) for name in ("update_norm", "cosine")}
-    columns |= {"loss_before": loss_C, "loss_after": losses(ready, fleet, clients.ids, after, ended=True)}
+    columns |= {
+        "loss_before": loss_C,
+        "loss_after": losses(prepared, worker_group, clients.ids, after, ended=True),
+    }
     columns["bits_up"] = clients.bits_C
     if isinstance(clients, Arrivals):
         columns["sim_seconds"] = (clients.done.end_C - clients.done.begin_C) / SECOND
@@ -74,17 +77,17 @@ def cohort_table(
             {"client": ids_C, "bits_up": bits_C, "sim_seconds": taken_C / SECOND, "late": late_C}
         )
         table = pd.concat([table, late]) if len(table) else late.reindex(columns=table.columns)
-    return _finish_table(table, ready, after.round)
+    return _finish_table(table, prepared, after.round)
 
 
-def _finish_table(table: pd.DataFrame, ready: Prepared, round: int) -> pd.DataFrame:
+def _finish_table(table: pd.DataFrame, prepared: Prepared, round: int) -> pd.DataFrame:
     """Sort the table, add the columns that do not depend on the round, and fix the column types."""
     table = table.sort_values("client", kind="stable", ignore_index=True)
-    simulation, ids_C = ready.simulation, table["client"].to_numpy(np.int64)
-    shares = [getattr(transform, "hostile", ()) for transform in ready.channel.uplink]
-    hostile = [hostile_ids(share, ready.shards.number, simulation.seed) for share in shares]
+    simulation, ids_C = prepared.simulation, table["client"].to_numpy(np.int64)
+    shares = [getattr(transform, "hostile", ()) for transform in prepared.channel.uplink]
+    hostile = [hostile_ids(share, prepared.shards.number, simulation.seed) for share in shares]
     table.insert(0, "round", np.int32(round))
-    table.insert(2, "examples", ready.shards.sizes_N[ids_C])
+    table.insert(2, "examples", prepared.shards.sizes_N[ids_C])
     table.insert(3, "hostile", np.isin(ids_C, np.concatenate([*hostile, np.empty(0, np.int64)])))
     measured = "train_loss", "loss_before", "loss_after", "update_norm", "cosine"
     floats = {name: np.float32 for name in measured if name in table}

@@ -32,7 +32,7 @@ from raysim._clients.rows.personal_layers import PersonalLayers, whole_model
 from raysim._clients.user_training.plain_network import function_of
 from raysim._coordinator.measuring.guessed_loss_check import check_guessed_loss
 from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.worker_group import HostLost, RunFleet
+from raysim._coordinator.worker_group import HostLost, RunWorkerGroup
 from raysim._core import streams
 from raysim._core.plugin import ConfigError, shown
 from raysim._core.server import PersonalState, Server
@@ -83,44 +83,48 @@ class Evaluator:
     """Evaluates models as configured by the experiment's ``Evaluation``.
 
     Args:
-        ready: the experiment.
-        fleet: the hosts of its clients.
+        prepared: the experiment.
+        worker_group: the workers of its clients.
     """
 
-    def __init__(self, ready: Prepared, fleet: RunFleet) -> None:
-        self.ready = ready
-        self.fleet = fleet
-        self.settings = ready.simulation.evaluation
-        self.held = ready.shards.held
+    def __init__(self, prepared: Prepared, worker_group: RunWorkerGroup) -> None:
+        self.prepared = prepared
+        self.worker_group = worker_group
+        self.settings = prepared.simulation.evaluation
+        self.held = prepared.shards.held
         metrics = self.settings.metrics
         self.directions = {"loss": "min", "accuracy": "max"} | {m.column: m.better for m in metrics}
-        self.models = _measured_models(ready)
-        if self.settings.statistics == "reestimated" and not ready.network.running.names:
+        self.models = _measured_models(prepared)
+        if self.settings.statistics == "reestimated" and not prepared.network.running.names:
             raise ConfigError(
                 "Evaluation.statistics is 'reestimated', but this network has no batch normalisation whose running "
                 "statistics move. Leave it out."
             )
-        for named in ready.setup.dataset.test_sets.values():
+        for named in prepared.setup.dataset.test_sets.values():
             if named.accuracy_as in self.directions:
                 warnings.warn(
                     f"The column {named.accuracy_as} holds your metric of that name. Rename it to see the attack's.",
                     ResultWarning,
                     stacklevel=2,
                 )
-        self.ids = _sample(ready)
+        self.ids = _sample(prepared)
         self._warned: set[str] = set()
-        guess = check_guessed_loss(ready)
+        guess = check_guessed_loss(prepared)
         self._left_out = guess.left_out
-        self._pending_warnings = [text for text in (guess.warning, *stop_cautions(ready.simulation)) if text]
-        overlap = ready.kinds and sum(each.statistics for each in ready.kinds.checked) > ready.statistics
-        if overlap and self.settings.statistics == "averaged" and not ready.simulation.rule.own_models:
+        self._pending_warnings = [
+            text for text in (guess.warning, *stop_cautions(prepared.simulation)) if text
+        ]
+        overlap = (
+            prepared.kinds and sum(each.statistics for each in prepared.kinds.checked) > prepared.statistics
+        )
+        if overlap and self.settings.statistics == "averaged" and not prepared.simulation.rule.own_models:
             self._pending_warnings.append(MIXED_STATISTICS)
 
     def with_layers(self, server: Server) -> Server:
         """The server with the mean of the clients' personal layers or with their kinds, which complete its model."""
-        if self.ready.kinds:
+        if self.prepared.kinds:
             return _with_kinds(server, self._of_kinds)
-        layers = self.ready.layout
+        layers = self.prepared.layout
         if not isinstance(layers, PersonalLayers):
             return server
         personal = PersonalState(self._mean(personal_parameters, uniform=True), layers.own_K.cpu())
@@ -129,9 +133,9 @@ class Evaluator:
     @functools.cached_property
     def _of_kinds(self) -> dict[str, Tensor]:
         """The entries of ``ServerState.kinds`` that hold for the whole run."""
-        kinds = self.ready.kinds
+        kinds = self.prepared.kinds
         assert kinds is not None
-        factors = map(trait(self.ready.simulation.rule, "weight_factors"), kinds)
+        factors = map(trait(self.prepared.simulation.rule, "weight_factors"), kinds)
         entries = {factors_name(g): factor_K for g, factor_K in enumerate(factors) if factor_K is not None}
         return entries | {OF_CLIENTS: torch.from_numpy(kinds.kind_N)}
 
@@ -140,37 +144,37 @@ class Evaluator:
 
         They are for results and checkpoints. The next round begins with ``before_evaluation(server)``.
         """
-        ready = self.ready
-        if self.settings.statistics == "averaged" or not ready.statistics:
+        prepared = self.prepared
+        if self.settings.statistics == "averaged" or not prepared.statistics:
             return server
         server = before_evaluation(server)
-        replaced = {AVERAGED: server.x_P[-ready.statistics :].clone()}
+        replaced = {AVERAGED: server.x_P[-prepared.statistics :].clone()}
         server = dataclasses.replace(server, state=dataclasses.replace(server.state, replaced=replaced))
-        x_P = self._reestimate(ready.network, whole_model(server).clone(), server.round, SERVER)
+        x_P = self._reestimate(prepared.network, whole_model(server).clone(), server.round, SERVER)
         for kind, network in self._normalising_kinds.items():
-            assert ready.kinds is not None
-            x_K = model_of_kind(ready.kinds.cut(x_P, kind), server, kind)
+            assert prepared.kinds is not None
+            x_K = model_of_kind(prepared.kinds.cut(x_P, kind), server, kind)
             x_K = self._reestimate(network, x_K, server.round, kind)
             server = _with_kinds(server, {statistics_name(kind): x_K[-network.statistics :].clone()})
-        return server.at(ready.layout.shared(x_P))
+        return server.at(prepared.layout.shared(x_P))
 
     @functools.cached_property
     def _normalising_kinds(self) -> dict[int, NetworkFunction]:
         """The networks of the kinds whose running statistics may differ from the server's."""
-        kinds = self.ready.kinds
+        kinds = self.prepared.kinds
         if kinds is None:
             return {}
         return {
-            g: function_of(kind.module, self.ready.network.loss, facts=kinds.checked[g].facts)
+            g: function_of(kind.module, self.prepared.network.loss, facts=kinds.checked[g].facts)
             for g, kind in enumerate(kinds)
             if kinds.checked[g].statistics and len(kind.columns_K) < kinds.P
         }
 
     def _reestimate(self, network: NetworkFunction, x_P: Tensor, done: int, kind: int) -> Tensor:
         """Write running statistics of all training examples into the server's or a kind's model, and return it."""
-        few = as_tensor(self.ready.setup.dataset.x_train[:FEW])
+        few = as_tensor(self.prepared.setup.dataset.x_train[:FEW])
         for layer in layers_in_order(network, x_P, few):
-            if kind != SERVER or f"{layer}.{VARIANCE}".lstrip(".") in self.ready.layout.names:
+            if kind != SERVER or f"{layer}.{VARIANCE}".lstrip(".") in self.prepared.layout.names:
                 for _ in range(2):  # a second pass begins at the right mean
                     moment_2F = self._mean(moments, x_P, layer, done=done, kind=kind)
                     if set_statistics(network, x_P, layer, moment_2F):
@@ -186,8 +190,8 @@ class Evaluator:
         kind: int = SERVER,
     ) -> Tensor:
         """Mean of a client function over all clients, uniform or weighted by examples; not counted as traffic."""
-        plan = self.ready.plan_for(np.arange(self.ready.shards.number), 0).after(done)
-        weight_C = np.ones(len(plan.ids_C)) if uniform else np.diff(self.ready.shards.start_N)[plan.ids_C]
+        plan = self.prepared.plan_for(np.arange(self.prepared.shards.number), 0).after(done)
+        weight_C = np.ones(len(plan.ids_C)) if uniform else np.diff(self.prepared.shards.start_N)[plan.ids_C]
         plan = dataclasses.replace(plan, weight_C=weight_C / weight_C.sum())
         return self._ask_clients(Exchange(function, shared, plan, "mean", measure=True, kind=kind)).parts[0]
 
@@ -202,12 +206,12 @@ class Evaluator:
         """
         while self._pending_warnings:
             warnings.warn(self._pending_warnings.pop(0), ResultWarning, stacklevel=2)
-        if self.ready.network.facts.uncalled and self.settings.function is None:
+        if self.prepared.network.facts.uncalled and self.settings.function is None:
             return {}, None
         row = self.of_server(server)
         row |= self.of_kinds(server)
         every = self.settings.every or 1
-        before = server.round - self.ready.simulation.evaluate_every
+        before = server.round - self.prepared.simulation.evaluate_every
         due = server.round // every > before // every or ends(row)
         if not due or not {CLIENTS_TEST, UNSEEN} & set(self.held):
             return row, None
@@ -252,7 +256,7 @@ class Evaluator:
     def of_kinds(self, server: Server) -> dict[str, float]:
         """The columns of each kind's part of the global model on the test set."""
         row = {}
-        for g, kind in enumerate(self.ready.kinds or ()):
+        for g, kind in enumerate(self.prepared.kinds or ()):
             x_K = model_of_kind(server.x_P[kind.columns_K], server, g)
             found = self._of_kind(server.at(server.x_P.index_copy(0, kind.columns_K, x_K)), g)
             row |= {f"kind{g}_{name}": value for name, value in found.items() if name not in self._left_out}
@@ -267,12 +271,12 @@ class Evaluator:
 
     def _on_named_sets(self, x_P: Tensor) -> dict[str, float]:
         """The columns of all further test sets."""
-        data = self.ready.setup.dataset
+        data = self.prepared.setup.dataset
         row = {}
         for name, (part, named) in zip(data.test_sets, named_sets(data).items(), strict=True):
             try:
                 found = (
-                    means(*self.fleet.evaluate(x_P, part))
+                    means(*self.worker_group.evaluate(x_P, part))
                     if named.accuracy_as
                     else self._pooled_metrics(x_P, part)
                 )
@@ -290,17 +294,17 @@ class Evaluator:
 
     def _on_set(self, x_P: Tensor, part: str, kind: int | None = None) -> dict[str, float]:
         """Loss, accuracy and metrics of a model on a whole set."""
-        data = self.ready.setup.dataset
+        data = self.prepared.setup.dataset
         examples = (
             int(self.held[part].sizes_N.sum()) if part in self.held else len(targets_by_set(data)[part])
         )
         if not needs_outputs(self.settings.metrics, data, examples):
-            row = means(*self.fleet.evaluate(x_P, part, kind))
+            row = means(*self.worker_group.evaluate(x_P, part, kind))
             derived: dict[str, Any] = {
                 m.column: m.of_cross_entropy(row["loss"]) for m in self.settings.metrics
             }
             return row | derived
-        scores = self.fleet.scores(x_P, part, True, kind)
+        scores = self.worker_group.scores(x_P, part, True, kind)
         y = torch.from_numpy(self._targets(part))
         assert scores.out_n is not None
         metrics = {"loss": float(scores.loss_n.mean(dtype=np.float64))}
@@ -308,12 +312,12 @@ class Evaluator:
             metrics["accuracy"] = float(scores.hits_n.mean(dtype=np.float64))
         out = torch.from_numpy(scores.out_n)
         return metrics | {
-            m.column: float(m.measure(outputs_for(m, self.ready.network, out), y))
+            m.column: float(m.measure(outputs_for(m, self.prepared.network, out), y))
             for m in self.settings.metrics
         }
 
     def _targets(self, part: str) -> np.ndarray:
-        data = self.ready.setup.dataset
+        data = self.prepared.setup.dataset
         if part not in self.held:
             return targets_by_set(data)[part]
         start_N = self.held[part].start_N
@@ -321,9 +325,11 @@ class Evaluator:
 
     def on_clients(self, x_P: Tensor, part: str) -> list[ClientNumbers]:
         """Metrics of the global model on each client's examples in a set."""
-        scores = self.fleet.scores(x_P, part, bool(self.settings.metrics))
+        scores = self.worker_group.scores(x_P, part, bool(self.settings.metrics))
         y_n = self._targets(part) if self.settings.metrics else np.empty(0)
-        scores_by_client = by_client(scores, self.held[part], y_n, self.settings.metrics, self.ready.network)
+        scores_by_client = by_client(
+            scores, self.held[part], y_n, self.settings.metrics, self.prepared.network
+        )
         chosen = slice(None) if part == UNSEEN else self.ids
         sizes_C = self.held[part].sizes_N[chosen]
         return of_model(
@@ -336,8 +342,8 @@ class Evaluator:
         """Metrics of each model for the evaluated clients that train."""
         x_P = whole_model(server)
         personal = tuple(m for m in self.models if m != "server")
-        is_lazy = isinstance(self.ready.setup.dataset.x_train, LazyArray)
-        if is_lazy and len(self.ids) < self.ready.shards.number and not self.ready.kinds:
+        is_lazy = isinstance(self.prepared.setup.dataset.x_train, LazyArray)
+        if is_lazy and len(self.ids) < self.prepared.shards.number and not self.prepared.kinds:
             # Scores of whole sets would read the examples of all clients.
             numbers = self._client_models(server, self.models)
             return [n for n in numbers if not (personal and n.model == "server" and n.part == VALIDATION)]
@@ -350,13 +356,13 @@ class Evaluator:
 
     def _client_models(self, server: Server, models: tuple[str, ...]) -> list[ClientNumbers]:
         """Metrics of models that clients keep or fine-tune."""
-        ready = self.ready
+        prepared = self.prepared
         parts = tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
-        plan = ready.plan_for(self.ids, server.round).after(server.round)
+        plan = prepared.plan_for(self.ids, server.round).after(server.round)
         reports = {}
         # Within one exchange, a model would go on from the state and the draws that another has left.
         for model in models:
-            shared = model, parts, self.settings.metrics, ready.simulation.rule, *server.parts()
+            shared = model, parts, self.settings.metrics, prepared.simulation.rule, *server.parts()
             exchange = Exchange(personal_models.report_metrics, shared, plan, "none", measure=True)
             reports |= self._ask_clients(exchange).reports
         place = np.argsort(plan.ids_C)
@@ -369,7 +375,7 @@ class Evaluator:
 
     def _clients_by_kind(self, numbers: list[ClientNumbers]) -> dict[str, float]:
         """The means of these metrics over the test examples of each kind's clients."""
-        kinds = self.ready.kinds
+        kinds = self.prepared.kinds
         if kinds is None:
             return {}
         row = {}
@@ -384,9 +390,9 @@ class Evaluator:
         """Run an exchange and return the clients' answer. Repeat it if an actor dies that keeps no client state."""
         for attempt in range(RETRIES):
             try:
-                return ask(self.fleet, exchange)
+                return ask(self.worker_group, exchange)
             except HostLost:
-                if self.fleet.keeps_rows or attempt == RETRIES - 1:
+                if self.worker_group.keeps_rows or attempt == RETRIES - 1:
                     raise
         raise AssertionError
 
@@ -397,7 +403,7 @@ class Evaluator:
         import pandas as pd  # imported late, because it takes half a second
 
         parts = []
-        shards = self.ready.shards
+        shards = self.prepared.shards
         if training:
             parts.append(self._rows(round, self.ids, shards, self.ids, training))
         if unseen:
@@ -416,13 +422,13 @@ class Evaluator:
     ) -> pd.DataFrame:
         import pandas as pd
 
-        skew_N = label_skew(self.ready.setup.dataset, self.ready.shards, shards)
-        facts = {"round": round, "client": numbers_C, "unseen": shards is not self.ready.shards}
-        names_N = client_names(self.ready.setup.dataset, shards)
+        skew_N = label_skew(self.prepared.setup.dataset, self.prepared.shards, shards)
+        facts = {"round": round, "client": numbers_C, "unseen": shards is not self.prepared.shards}
+        names_N = client_names(self.prepared.setup.dataset, shards)
         if names_N is not None:
             facts["name"] = names_N[ids_C]
-        if self.ready.kinds and shards is self.ready.shards:
-            facts["kind"] = self.ready.kinds.kind_N[ids_C]
+        if self.prepared.kinds and shards is self.prepared.shards:
+            facts["kind"] = self.prepared.kinds.kind_N[ids_C]
         facts["examples"] = shards.sizes_N[ids_C]
         if skew_N is not None:
             facts["label_skew"] = skew_N[ids_C]
@@ -471,17 +477,17 @@ def means(loss: float, accuracy: float | None) -> dict[str, float]:
     return {"loss": loss} | ({} if accuracy is None else {"accuracy": accuracy})
 
 
-def _measured_models(ready: Prepared) -> tuple[str, ...]:
+def _measured_models(prepared: Prepared) -> tuple[str, ...]:
     """Return the requested models that exist.
 
     Raises:
         ConfigError: none of the requested models exists.
     """
-    rule = ready.simulation.rule
-    wanted = ready.simulation.evaluation
-    has_personal = rule.own_models or has_personal_models(ready.simulation) or ready.kinds is not None
+    rule = prepared.simulation.rule
+    wanted = prepared.simulation.evaluation
+    has_personal = rule.own_models or has_personal_models(prepared.simulation) or prepared.kinds is not None
     models = tuple(m for m in dict.fromkeys(wanted.models) if m != "own" or has_personal)
-    if tests_clients(ready.simulation) and not models:
+    if tests_clients(prepared.simulation) and not models:
         raise ConfigError(
             f"Evaluation.models is {list(wanted.models)}, but {type(rule).__name__} leaves clients no models of their "
             "own. Add 'server' or 'tuned', or use a rule that does, such as Ditto."
@@ -489,14 +495,14 @@ def _measured_models(ready: Prepared) -> tuple[str, ...]:
     return models
 
 
-def _sample(ready: Prepared) -> np.ndarray:
+def _sample(prepared: Prepared) -> np.ndarray:
     """The clients to evaluate, in increasing order."""
-    number = ready.shards.number
-    wanted = ready.simulation.evaluation.clients
+    number = prepared.shards.number
+    wanted = prepared.simulation.evaluation.clients
     if wanted is None:
         return np.arange(number)
     size = max(1, round(wanted * number)) if isinstance(wanted, float) else min(wanted, number)
-    return streams.choice(streams.key(ready.simulation.seed, "measured"), number, size).numpy()
+    return streams.choice(streams.key(prepared.simulation.seed, "measured"), number, size).numpy()
 
 
 def measure(probes: list[Probe], clients: Clients, rule: Rule, server: Server) -> dict[str, float]:

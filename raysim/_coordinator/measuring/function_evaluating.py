@@ -17,7 +17,7 @@ from raysim._clients.worker import ClientError
 from raysim._coordinator.measuring.evaluating import Evaluator
 from raysim._coordinator.prepare import Prepared
 from raysim._coordinator.privacy.unprotected_settings import epsilon_columns
-from raysim._coordinator.worker_group import RunFleet
+from raysim._coordinator.worker_group import RunWorkerGroup
 from raysim._core.common.placeholder_data import why_unread
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
@@ -36,27 +36,27 @@ PERCENT = (
 )
 
 
-def evaluator_of(ready: Prepared, fleet: RunFleet) -> Evaluator:
+def evaluator_of(prepared: Prepared, worker_group: RunWorkerGroup) -> Evaluator:
     """Return the evaluator that an experiment asks for."""
-    kind = Evaluator if ready.simulation.evaluation.function is None else FunctionEvaluator
-    return kind(ready, fleet)
+    kind = Evaluator if prepared.simulation.evaluation.function is None else FunctionEvaluator
+    return kind(prepared, worker_group)
 
 
 class FunctionEvaluator(Evaluator):
     """Calls the function once for each test set, and once for each client, model and set of held-out examples."""
 
-    def __init__(self, ready: Prepared, fleet: RunFleet) -> None:
-        super().__init__(ready, fleet)
+    def __init__(self, prepared: Prepared, worker_group: RunWorkerGroup) -> None:
+        super().__init__(prepared, worker_group)
         self.settings.require_clients(CLIENTS_TEST in self.held, UNSEEN in self.held)
         self._of_server: dict[str, list[ClientNumbers]] = {}  # by set, in the current evaluation
         self._percent = False
-        data = ready.setup.dataset
+        data = prepared.setup.dataset
         self._lacks_test_set = bool(why_unread(data)) and data.test_items is None
         # Under a guarantee, only an experiment that shows it may report its clients' data as the test set.
         may_stand_in = (
-            self._lacks_test_set and CLIENTS_TEST in self.held and not epsilon_columns(ready.simulation)
+            self._lacks_test_set and CLIENTS_TEST in self.held and not epsilon_columns(prepared.simulation)
         )
-        self._tests_only_clients = tests_only_clients(ready.simulation) or may_stand_in
+        self._tests_only_clients = tests_only_clients(prepared.simulation) or may_stand_in
         self._needs_loader = False
 
     def of_server(self, server: Server) -> dict[str, float]:
@@ -69,7 +69,7 @@ class FunctionEvaluator(Evaluator):
         )
         if VALIDATION in self.held:
             row |= {f"val_{name}": value for name, value in self._over_clients(server, VALIDATION).items()}
-        data = self.ready.setup.dataset
+        data = self.prepared.setup.dataset
         for name, (part, named) in zip(data.test_sets, named_sets(data).items(), strict=True):
             found = self._on_test_set(server, part)
             if named.accuracy_as and "accuracy" not in found:
@@ -95,10 +95,10 @@ class FunctionEvaluator(Evaluator):
         return {}
 
     def _of_kind(self, server: Server, kind: int) -> dict[str, float]:
-        assert self.ready.kinds is not None
+        assert self.prepared.kinds is not None
         if self._tests_only_clients or self._needs_loader:
             return {}
-        return self._on_test_set(server.at(self.ready.kinds.cut(server.x_P, kind)), TEST, kind)
+        return self._on_test_set(server.at(self.prepared.kinds.cut(server.x_P, kind)), TEST, kind)
 
     def _on_test_set(self, server: Server, part: str, kind: int = SERVER) -> dict[str, float]:
         reports = self._gather_reports(
@@ -108,7 +108,7 @@ class FunctionEvaluator(Evaluator):
 
     def _over_clients(self, server: Server, part: str) -> dict[str, float]:
         """The means of the global model over all clients, weighted by their examples in a set."""
-        numbers = self._of_clients(server, "server", (part,), np.arange(self.ready.shards.number))
+        numbers = self._of_clients(server, "server", (part,), np.arange(self.prepared.shards.number))
         self._of_server[part] = [
             replace(each, value_C=each.value_C[self.ids], examples_C=each.examples_C[self.ids])
             for each in numbers
@@ -132,19 +132,19 @@ class FunctionEvaluator(Evaluator):
 
     def _unseen_clients(self, server: Server) -> list[ClientNumbers]:
         unseen = self.held[UNSEEN]
-        most = self.ready.shards.number
-        answers = []
+        most = self.prepared.shards.number
+        replies = []
         for first in range(0, unseen.number, most):
             ids = np.arange(min(most, unseen.number - first))
-            answers.append(
+            replies.append(
                 self._gather_reports(user_function.on_unseen, ids, server, first, whole_model(server))
             )
-        return _numbers(joined_reports(answers), "server", UNSEEN, unseen.sizes_N)
+        return _numbers(joined_reports(replies), "server", UNSEEN, unseen.sizes_N)
 
     def _of_clients(
         self, server: Server, model: str, parts: tuple[str, ...], ids: np.ndarray
     ) -> list[ClientNumbers]:
-        rule = self.ready.simulation.rule
+        rule = self.prepared.simulation.rule
         kind = SERVER if model == "server" else None
         reports = self._gather_reports(
             user_function.on_clients, ids, server, model, parts, rule, *server.parts(), kind=kind
@@ -163,7 +163,7 @@ class FunctionEvaluator(Evaluator):
         kind: int | None = SERVER,
     ) -> Reports:
         """The reports of a client function, in the order of the clients' numbers; ``kind`` as in ``Exchange``."""
-        plan = self.ready.plan_for(ids, server.round).after(server.round)
+        plan = self.prepared.plan_for(ids, server.round).after(server.round)
         exchange = Exchange(caller, (self.settings.function, *shared), plan, "none", measure=True, kind=kind)
         place = np.argsort(plan.ids_C)
         return {name: value_C[place] for name, value_C in self._ask_clients(exchange).reports.items()}

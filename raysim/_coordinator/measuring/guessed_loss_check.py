@@ -40,37 +40,37 @@ def is_guessed(simulation: Simulation) -> bool:
     return simulation.loss is None and getattr(simulation.data, "loss", None) is None
 
 
-def check_guessed_loss(ready: Prepared) -> Doubt:
+def check_guessed_loss(prepared: Prepared) -> Doubt:
     """Return a warning if the loss guessed from the targets may be wrong, and the metrics to leave out.
 
     Nothing does for labels and a network that returns logits or log-probabilities: their cross-entropy is the
     negative log-likelihood, whichever loss trains them.
     """
-    if ready.simulation.evaluation.function is not None:
+    if prepared.simulation.evaluation.function is not None:
         return Doubt()
-    if reason := ready.network.facts.uncalled:
+    if reason := prepared.network.facts.uncalled:
         return Doubt(
             "The run has no test loss or accuracy, and stop rules on them never apply. To measure the model, give "
             f"Evaluation(function=test). {reason}"
         )
-    if runs_across_examples(ready):
-        return _across_examples(ready.simulation)
-    if not is_guessed(ready.simulation):
+    if runs_across_examples(prepared):
+        return _across_examples(prepared.simulation)
+    if not is_guessed(prepared.simulation):
         return Doubt()
-    data = ready.setup.dataset
+    data = prepared.setup.dataset
     if type(data.loss) in (SquaredError, Standardized):
         return _of_numbers(data.y_test)
     if type(data.loss) not in (CrossEntropy, MarkedCrossEntropy):
         return Doubt()
     x_n = as_tensor(data.x_test[:_EXAMPLES])
     y_n = as_tensor(data.y_test[:_EXAMPLES])
-    if any(_repeats(tokens, y_n) for tokens in ready.network.inputs(x_n).values()):
+    if any(_repeats(tokens, y_n) for tokens in prepared.network.inputs(x_n).values()):
         return _unfit(
             "the targets repeat the inputs, so the function probably shifts them",
             "give the next tokens as targets, or set Simulation.loss, such as ModelLoss",
             (*_LOSSES, "accuracy"),
         )
-    if is_users(ready.simulation.model) and _returns_probabilities(ready, x_n):
+    if is_users(prepared.simulation.model) and _returns_probabilities(prepared, x_n):
         return _unfit(
             "the network returns probabilities, where cross-entropy needs logits",
             "return logits, or set Simulation.loss to a function (out, y) -> loss of each example",
@@ -78,13 +78,13 @@ def check_guessed_loss(ready: Prepared) -> Doubt:
     return Doubt()
 
 
-def runs_across_examples(ready: Prepared) -> bool:
+def runs_across_examples(prepared: Prepared) -> bool:
     """Return whether the user's network, called with the examples first, lets one example's outputs depend on others.
 
     That is not asked of a network that normalises by the batch even in evaluation: it means to.
     """
-    network, data = ready.network, ready.setup.dataset
-    if not (ready.simulation.local.is_own and is_users(ready.simulation.model)):
+    network, data = prepared.network, prepared.setup.dataset
+    if not (prepared.simulation.local.is_own and is_users(prepared.simulation.model)):
         return False  # other training has checked this
     if network.facts.uncalled or data.loss.of_network:
         return False
@@ -158,6 +158,6 @@ def _repeats(tokens: Tensor, y_n: Tensor) -> bool:
     return bool((tokens == y_n)[counted].all()) and len(y_n[counted].unique()) > 2
 
 
-def _returns_probabilities(ready: Prepared, x_n: Tensor) -> bool:
-    out_n = ready.network.eval_outputs(ready.network.initial(), x_n).float()
+def _returns_probabilities(prepared: Prepared, x_n: Tensor) -> bool:
+    out_n = prepared.network.eval_outputs(prepared.network.initial(), x_n).float()
     return bool((out_n >= 0).all()) and torch.allclose(out_n.sum(-1), out_n.new_ones(()), atol=1e-4)

@@ -16,7 +16,7 @@ from raysim._coordinator.legacy.checkpoint_choices import read_choices
 from raysim._coordinator.legacy.reader_corrections import data_to_resume_on
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_folder.resuming import resumed_origin
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
@@ -37,18 +37,19 @@ def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the run has given them
             here = replace(sim, placement=Placement(threads=sim.placement.threads))
-            ready = prepare(here, read_choices(found.manifest), data_to_resume_on(place, here, found))
-            resumed_origin(place, folder, found, ready)
-        if not 0 <= client < ready.shards.number:
+            prepared = prepare(here, read_choices(found.manifest), data_to_resume_on(place, here, found))
+            resumed_origin(place, folder, found, prepared)
+        if not 0 <= client < prepared.shards.number:
             raise ConfigError(
-                f"Client {client} does not exist, or never trains. Give a number from 0 to {ready.shards.number - 1}."
+                f"Client {client} does not exist, or never trains. "
+                f"Give a number from 0 to {prepared.shards.number - 1}."
             )
-        fleet = LocalFleet(ready.setup, ready.device)
-        fleet.load_rows(found.rows())
-        shared = model, sim.rule, *found.server(ready.P).parts()
-        plan = ready.plan_for(np.array([client]), round).after(round)
-        x_P = ask(fleet, Exchange(_models, shared, plan, "rows", measure=True)).parts[0][0]
-        return ready.kinds.cut(x_P, int(ready.kinds.kind_N[client])) if ready.kinds else x_P
+        worker_group = LocalWorkerGroup(prepared.setup, prepared.device)
+        worker_group.load_rows(found.rows())
+        shared = model, sim.rule, *found.server(prepared.P).parts()
+        plan = prepared.plan_for(np.array([client]), round).after(round)
+        x_P = ask(worker_group, Exchange(_models, shared, plan, "rows", measure=True)).parts[0][0]
+        return prepared.kinds.cut(x_P, int(prepared.kinds.kind_N[client])) if prepared.kinds else x_P
 
 
 def _models(cohort: Cohort, model: str, rule: Rule, *server: Any) -> Tensor:

@@ -31,11 +31,11 @@ if TYPE_CHECKING:
 
 
 class BuiltKind(NamedTuple):
-    """A kind with its checked network, its form, its clients per block, and its operations on one example."""
+    """A kind with its checked network, its backend, its clients per block, and its operations on one example."""
 
     kind: Kind
     network: NetworkFunction
-    form: str
+    backend: str
     block: int
     flops: int
 
@@ -65,8 +65,8 @@ def built_kinds(
         dataset: its data.
         module: the server's network.
         server: the same as a function.
-        execution: chooses the form and the block of a network, given the form that it began with.
-        recorded: facts and form of each kind, if the run is resumed.
+        execution: chooses the backend and the block of a network, given the backend that it began with.
+        recorded: facts and backend of each kind, if the run is resumed.
     """
     if not isinstance(sim.model, ModelWithKinds):
         return []
@@ -83,9 +83,9 @@ def built_kinds(
         network = network_of(sim, own, dataset, KnownFacts(network.facts), server.facts.state)
         share_initial(network, own)
         Layout(network).local(sim.local)  # refuses settings for layers that the network does not have
-        form, block, _ = execution(begun, own, network)
+        backend, block, _ = execution(begun, own, network)
         flops = 0 if network.facts.uncalled else training_flops(network, dataset)
-        built.append(BuiltKind(replace(kind, module=own), network, form, block, flops))
+        built.append(BuiltKind(replace(kind, module=own), network, backend, block, flops))
     return built
 
 
@@ -113,7 +113,7 @@ def kinds_of(sim: Simulation, built: list[BuiltKind], P: int, speed_N: np.ndarra
         network = each.network
         shapes = tuple(network.shapes)
         names = tuple(network.names)
-        checked.append(CheckedNetwork(network.facts, each.form, shapes, network.statistics, names))
+        checked.append(CheckedNetwork(network.facts, each.backend, shapes, network.statistics, names))
     kind_N = assign_kinds(sim.model, cost_G, speed_N, sim.seed, roster.in_order)
     kinds = Kinds(tuple(each.kind for each in built), tuple(checked), kind_N, cost_G / cost_G.max(), P)
     if not kinds.holders().all() and not kinds.clients_G.all():

@@ -183,15 +183,15 @@ def _gpu_busy_reason() -> str:
 # ---- GPUs at hand ----------------------------------------------------------------------------------------------------
 
 
-def shared_gpus(place: Placement, form: str = "") -> str:
+def shared_gpus(place: Placement, backend: str = "") -> str:
     """Return advice if several actors share a GPU unnecessarily.
 
     Args:
         place: the placement.
-        form: the execution form; "loop" leaves a GPU idle so often that another process can use it.
+        backend: the backend; "loop" leaves a GPU idle so often that another process can use it.
     """
     sharing = math.floor(1 / place.gpus_per_actor + 1e-9) if place.gpus_per_actor else 1
-    if min(sharing, place.actors) < 2 or form == "loop" or has_mps():
+    if min(sharing, place.actors) < 2 or backend == "loop" or has_mps():
         return ""
     return (
         f"{min(sharing, place.actors)} actors share a GPU and take turns on it. One actor for each GPU is faster "

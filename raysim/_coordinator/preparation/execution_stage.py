@@ -1,4 +1,4 @@
-"""A stage of ``prepare``: chooses the device, the form and the block."""
+"""A stage of ``prepare``: chooses the device, the backend and the block."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from torch import nn
 
-from raysim._clients.execution import choose_execution, feasible_forms, forms_to_time
+from raysim._clients.execution import backends_to_time, choose_execution, feasible_backends
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import (
     Shards,
@@ -30,9 +30,9 @@ class Computing(NamedTuple):
 
     device: str
     unused: str
-    form: str
+    backend: str
     block: int
-    forms: tuple[str, ...]
+    backends: tuple[str, ...]
     kinds: list[BuiltKind]
 
 
@@ -44,22 +44,24 @@ def choose_computing(
     resumed: ResumeChoices | None,
     try_rule: RuleTrial | None = None,
 ) -> Computing:
-    """Choose how clients train. A resumed run keeps its form and block on the same kind of device."""
+    """Choose how clients train. A resumed run keeps its backend and block on the same kind of device."""
     given, module, network = networks
     device = device_of(sim.placement)
     unused = ""
     if device == "auto":
         device, unused = choose_device(sim, module, network, dataset, shards, resumed, given, try_rule)
     kept = (resumed or ResumeChoices()).for_device(device)
-    choose_form = functools.partial(_choose_form, sim, dataset, shards, device, resumed is not None)
-    if kinds := built_kinds(sim, dataset, module, network, choose_form, kept.kinds):
+    choose_backend = functools.partial(_choose_backend, sim, dataset, shards, device, resumed is not None)
+    if kinds := built_kinds(sim, dataset, module, network, choose_backend, kept.kinds):
         largest = max(kinds, key=lambda each: each.network.P)
-        return Computing(device, unused, largest.form, kept.block or largest.block, (largest.form,), kinds)
-    form, block, forms = choose_form(kept.form, given, network)
-    return Computing(device, unused, form, kept.block or block, tuple(forms), [])
+        return Computing(
+            device, unused, largest.backend, kept.block or largest.block, (largest.backend,), kinds
+        )
+    backend, block, backends = choose_backend(kept.backend, given, network)
+    return Computing(device, unused, backend, kept.block or block, tuple(backends), [])
 
 
-def _choose_form(
+def _choose_backend(
     sim: Simulation,
     dataset: Dataset,
     shards: Shards,
@@ -69,9 +71,9 @@ def _choose_form(
     given: nn.Module,
     network: NetworkFunction,
 ) -> tuple[str, int, list[str]]:
-    """Return a network's form, its clients per block, and the forms to time; ``begun`` is a resumed run's form."""
+    """Return a network's backend, its clients per block, and the backends to time; a resumed run keeps ``begun``."""
     cohort = sim.cohort_size(shards.number)
-    form, block = choose_execution(
+    backend, block = choose_execution(
         sim.execution,
         network,
         dataset,
@@ -83,21 +85,21 @@ def _choose_form(
         sim.rule.waits,
         sim.placement.actors,
     )
-    forms = [form]
-    if form == "fastest":
-        forms = feasible_forms(
-            forms_to_time(network, device, sim.execution.precision), network, dataset, shards, device
+    backends = [backend]
+    if backend == "fastest":
+        backends = feasible_backends(
+            backends_to_time(network, device, sim.execution.precision), network, dataset, shards, device
         )
     if is_users(sim.model) and not sim.local.is_own and not is_resumed:
         network.checked_once(("copy",), lambda: require_faithful_copy(given, network, dataset))
         _warn_of_decay(sim, network.facts.unused)
-    if network.hooked and form not in ("own", "private"):  # an earlier release may have chosen another
-        forms = ["loop"]
-    if forms == ["loop"] and form != "loop":
-        form, block = choose_execution(
+    if network.hooked and backend not in ("own", "private"):  # an earlier release may have chosen another
+        backends = ["loop"]
+    if backends == ["loop"] and backend != "loop":
+        backend, block = choose_execution(
             sim.execution, network, dataset, shards, sim.local, cohort, device, "loop"
         )
-    return form, block, forms
+    return backend, block, backends
 
 
 def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:

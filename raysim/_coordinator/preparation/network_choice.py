@@ -1,4 +1,4 @@
-"""Decides how raysim calls a network: by its own copy, which the fast forms need, by plain copies, or not at all."""
+"""Decides how raysim calls a network: by its own copy, which the fast backends need, by plain copies, or not at all."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def state_of_rows(sim: Simulation, module: nn.Module, found: SharedState) -> Sha
 
 @contextlib.contextmanager
 def or_plain_copies(sim: Simulation, state: SharedState | None, is_proved: bool = False) -> Iterator[None]:
-    """Turn a refusal of a user's network for the fast forms into a request for plain copies.
+    """Turn a refusal of a user's network for the fast backends into a request for plain copies.
 
     If the network cannot train at all, the same refusal follows for those.
     """

@@ -31,31 +31,31 @@ class Footprint(NamedTuple):
     guessed: float
 
 
-def footprint(ready: Prepared, near: int) -> Footprint:
+def footprint(prepared: Prepared, near: int) -> Footprint:
     """Estimate the memory of a run.
 
     Args:
-        ready: the prepared experiment.
+        prepared: the prepared experiment.
         near: number of its client actors that are on this machine.
     """
-    sizes = ready.sizes
-    actors = ready.simulation.placement.actors
-    hosts = near if actors else 1
-    clients = hosts * max(1, ready.setup.visitors)
-    blocks = number_of_blocks(ready.cohort, ready.block)
-    busy_hosts = min(hosts, blocks)
+    sizes = prepared.sizes
+    actors = prepared.simulation.placement.actors
+    workers = near if actors else 1
+    clients = workers * max(1, prepared.setup.visitors)
+    blocks = number_of_blocks(prepared.cohort, prepared.block)
+    busy_workers = min(workers, blocks)
 
     sums = math.ceil(blocks / max(1, actors)).bit_length() - 1  # that wait in the ``Tree``
     # A row that is alone and is sent unchanged becomes its block's sum.
-    if ready.block > 1 or ready.simulation.uplink:
+    if prepared.block > 1 or prepared.simulation.uplink:
         sums += 1
-    training = busy_hosts * (ready.block * sizes.training_client + sums * sizes.model)
+    training = busy_workers * (prepared.block * sizes.training_client + sums * sizes.model)
 
     fixed = LIBRARIES + PROCESS + sizes.data + sizes.frozen
     if actors:
         # Ray's object store has the data, the module, the model and the answers.
         fixed += RAY + near * PROCESS + sizes.data + sizes.frozen
-        working = training + sizes.server_step + (2 + busy_hosts) * sizes.model
+        working = training + sizes.server_step + (2 + busy_workers) * sizes.model
     else:
         # The server's step reuses the vectors of training, but for the gradient.
         working = max(training, sizes.model + sizes.server_step)
@@ -63,27 +63,27 @@ def footprint(ready: Prepared, near: int) -> Footprint:
     checks = CHECKS * sizes.model + sizes.frozen
     return Footprint(
         counted=fixed + max(rounds, checks),
-        guessed=clients * sizes.maybe_kept + busy_hosts * _activations(ready),
+        guessed=clients * sizes.maybe_kept + busy_workers * _activations(prepared),
     )
 
 
-def _activations(ready: Prepared) -> float:
+def _activations(prepared: Prepared) -> float:
     """Return the bytes of a step's activations, or of the outputs in an evaluation if these are more."""
-    data = ready.setup.dataset
+    data = prepared.setup.dataset
     outputs = memory_estimate.bytes_of_outputs(data)
-    step = step_bytes(ready.network.activations(), data, ready.batch)
+    step = step_bytes(prepared.network.activations(), data, prepared.batch)
     return max(step, 2 * outputs * min(len(data.x_test), examples_in_chunk(data)))
 
 
-def check_peak_memory(ready: Prepared, near: int) -> int:
+def check_peak_memory(prepared: Prepared, near: int) -> int:
     """Return the estimate in bytes, with a warning if this machine has less; arguments as for ``footprint``.
 
     Raises:
         ConfigError: it has too little, even if the estimate is too high.
     """
-    needed = footprint(ready, near)
+    needed = footprint(prepared, near)
     has = memory_estimate.physical()
-    what = f"This run, with {ready.network.P:,} parameters,"
+    what = f"This run, with {prepared.network.P:,} parameters,"
     advice = "Use a smaller network, fewer clients that keep state, or actors on several machines."
     memory_estimate.require(what, needed.counted / ERROR, advice)
     if sum(needed) > has:

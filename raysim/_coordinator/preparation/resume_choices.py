@@ -13,20 +13,20 @@ class ResumeChoices:
 
     Args:
         began_on_gpu: whether the run's first round was on a GPU.
-        device: "cpu" or "cuda", for which form and block were chosen; None if they suit both.
-        form: execution form; None to choose again.
+        device: "cpu" or "cuda", for which backend and block were chosen; None if they suit both.
+        backend: backend; None to choose again.
         block: clients per block; None to choose again.
         network: how to call the network; None to find out again.
-        kinds: the same and the form for each kind of client, if they have different networks.
+        kinds: the same and the backend for each kind of client, if they have different networks.
     """
 
     began_on_gpu: bool = False
     device: str | None = None
-    form: str | None = None
+    backend: str | None = None
     block: int | None = None
     network: KnownFacts | None = None
     kinds: tuple[tuple[KnownFacts, str], ...] = ()
 
     def for_device(self, device: str) -> ResumeChoices:
         """Return the choices that still hold on a kind of device."""
-        return self if self.device in (None, device) else replace(self, form=None, block=None, kinds=())
+        return self if self.device in (None, device) else replace(self, backend=None, block=None, kinds=())

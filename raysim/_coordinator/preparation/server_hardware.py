@@ -7,7 +7,7 @@ from typing import Any
 from raysim._clients.hardware import global_generators, gpu_memory, threads
 from raysim._clients.hardware.fast_server_step import LARGE_MODEL, CoreStepper, DeviceStepper
 from raysim._coordinator.prepare import Prepared
-from raysim._coordinator.worker_group import LocalFleet, RunFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup, RunWorkerGroup
 from raysim._core.machine.cores import cores
 from raysim._core.placement import Placement
 from raysim._core.server_step import Stepper
@@ -18,22 +18,22 @@ IN_A_STEP = 8
 """Vectors on a GPU during a step: those that are kept, their copies, the gradient and a temporary."""
 
 
-def stepper_for(ready: Prepared, fleet: RunFleet) -> Stepper:
+def stepper_for(prepared: Prepared, worker_group: RunWorkerGroup) -> Stepper:
     """Return what takes the server's steps in a run. A GPU does if they need at most half of its memory."""
-    simulation = ready.simulation
-    if ready.P < LARGE_MODEL:
+    simulation = prepared.simulation
+    if prepared.P < LARGE_MODEL:
         return Stepper()
-    if not isinstance(fleet, LocalFleet):
-        pool = getattr(fleet, "pool", None)  # trials of a stack have none, and step side by side
+    if not isinstance(worker_group, LocalWorkerGroup):
+        pool = getattr(worker_group, "pool", None)  # trials of a stack have none, and step side by side
         return CoreStepper(_threads_beside(pool, simulation.placement) if pool else 1)
-    host = fleet.host
-    vector_bytes = 4 * ready.P
-    if IN_A_STEP * vector_bytes > (gpu_memory.usable(host.device) or 0) // 2:
+    worker = worker_group.worker
+    vector_bytes = 4 * prepared.P
+    if IN_A_STEP * vector_bytes > (gpu_memory.usable(worker.device) or 0) // 2:
         return CoreStepper(threads.for_clients())
     if getattr(simulation.rule, "server", None) is not None:
-        host.on_device += KEPT * vector_bytes
+        worker.on_device += KEPT * vector_bytes
     own_code = global_generators.has_own_code([simulation.rule, simulation.probes])
-    return DeviceStepper(threads.for_clients(), host, keeps_model=not own_code)
+    return DeviceStepper(threads.for_clients(), worker, keeps_model=not own_code)
 
 
 def _threads_beside(pool: Any, placement: Placement) -> int:

@@ -28,11 +28,11 @@ MIXES = (
 )
 
 
-def block_for_optimizer(local: Local, layout: Layout, block: int, form: str, is_resumed: bool) -> int:
+def block_for_optimizer(local: Local, layout: Layout, block: int, backend: str, is_resumed: bool) -> int:
     """Return 1 with a warning if the local optimiser mixes its clients, and else ``block``."""
     optimizers = [local.optimizer, *filter(None, (entry.optimizer for entry in local.layers))]
     own = [optimizer for optimizer in optimizers if is_users(optimizer)]
-    is_alone = block == 1 or (form == "loop" and not local.objective and not needs_loss(local.optimizer))
+    is_alone = block == 1 or (backend == "loop" and not local.objective and not needs_loss(local.optimizer))
     if is_alone or local.is_own or not own or not _mixes_clients(local, layout):
         return block
     effect = "So clients train one by one, which is slower."

@@ -46,30 +46,32 @@ class Guarantee:
         hides_clients: whether whole clients are protected, so that no measurement may complete the global model.
     """
 
-    def __init__(self, ready: Prepared) -> None:
-        self._ready = ready
-        self._columns = epsilon_columns(ready.simulation)
+    def __init__(self, prepared: Prepared) -> None:
+        self._prepared = prepared
+        self._columns = epsilon_columns(prepared.simulation)
         self.hides_clients = EPSILON in self._columns
 
     @functools.cached_property
     def _in_settings(self) -> dict[str, str]:
-        return {column: next(privacy_leaks(self._ready.simulation, column), "") for column in self._columns}
+        return {
+            column: next(privacy_leaks(self._prepared.simulation, column), "") for column in self._columns
+        }
 
     def warn_of_measurements(self) -> None:
         """Warn of measurements that are kept out of the global model."""
-        simulation = self._ready.simulation
-        if self.hides_clients and self._ready.layout.personal:
+        simulation = self._prepared.simulation
+        if self.hides_clients and self._prepared.layout.personal:
             warnings.warn(KEPT, ResultWarning, stacklevel=2)
         if self.hides_clients and simulation.evaluation.statistics == "reestimated":
             warnings.warn(REESTIMATED, UnusedFieldWarning, stacklevel=2)
 
     def with_initial_layers(self, server: Server) -> Server:
         """Return the server with initial values in place of the layers that clients keep."""
-        layout = self._ready.layout
+        layout = self._prepared.layout
         if not isinstance(layout, PersonalLayers):
             return server
         columns_K = layout.own_K.cpu()
-        personal = PersonalState(self._ready.network.initial().cpu()[columns_K], columns_K)
+        personal = PersonalState(self._prepared.network.initial().cpu()[columns_K], columns_K)
         return replace(server, state=replace(server.state, personal=personal))
 
     def watch_clients(
@@ -78,7 +80,7 @@ class Guarantee:
         """Return a context that yields the clients for the rule, watched for reads that break a claimed ε."""
         if not self._columns:
             return contextlib.nullcontext(clients)
-        simulation = self._ready.simulation
+        simulation = self._prepared.simulation
         if simulation.local.work == "equal time":  # a client's steps depend on who else takes part
             clients.cohort_shows = True
         return watch_rule(simulation.rule, clients)
@@ -115,4 +117,4 @@ class Guarantee:
         if verdict is not None:
             return bool(verdict)
         # Rounds without a verdict are those of an earlier release.
-        return not server.round or not any(wrong_epsilon(self._ready, column))
+        return not server.round or not any(wrong_epsilon(self._prepared, column))

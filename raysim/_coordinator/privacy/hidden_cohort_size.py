@@ -37,11 +37,11 @@ class EmptyCohort(SecretCohort):
         self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
     ) -> list[Partial]:
         """Return zeros for all rows of the model's length."""
-        (answer,) = super().exchange(exchange, compressor, sends)
-        for part in answer.parts:
+        (reply,) = super().exchange(exchange, compressor, sends)
+        for part in reply.parts:
             if part.shape == (self._P,):
                 part.zero_()
         for reports in self.stage_reports.values():
             if "clipped" in reports:  # which adds nothing to the centred count of AdaptiveClip
                 reports["clipped"] = np.array([0.5])
-        return [answer]
+        return [reply]

@@ -17,7 +17,7 @@ from raysim._coordinator.rounds.rounds import Rounds
 from raysim._core.server import FlightState, Server
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Exchange, Fleet
+from raysim._exchange.channel.exchange import Exchange, WorkerGroup
 from raysim._exchange.channel.transforms import turning_rounds
 from raysim._exchange.clock.base_classes import require_time
 from raysim._exchange.clock.client_times import ClientTimes
@@ -31,14 +31,14 @@ VARIES = -1.0  # in place of a message's bits: they depend on the client's train
 class AsynchronousRounds(Rounds):
     """Finds the clients that finish next in each round. Arguments as for ``Rounds``."""
 
-    def __init__(self, ready: Prepared, fleet: Fleet) -> None:
-        super().__init__(ready, fleet)
-        assert ready.times is not None
-        assert isinstance(ready.simulation.rule, Asynchronous)
-        self.rule = ready.simulation.rule
-        self.times: ClientTimes = ready.times
-        self.steps_N = self.rule.local_steps(ready.simulation.local, self.times.speed_N)
-        self._attack_turns = turning_rounds(ready.simulation.uplink)
+    def __init__(self, prepared: Prepared, worker_group: WorkerGroup) -> None:
+        super().__init__(prepared, worker_group)
+        assert prepared.times is not None
+        assert isinstance(prepared.simulation.rule, Asynchronous)
+        self.rule = prepared.simulation.rule
+        self.times: ClientTimes = prepared.times
+        self.steps_N = self.rule.local_steps(prepared.simulation.local, self.times.speed_N)
+        self._attack_turns = turning_rounds(prepared.simulation.uplink)
         self._flight: Flight | None = None
         self._received, self._work = 0, Work()  # in each task
 
@@ -58,11 +58,11 @@ class AsynchronousRounds(Rounds):
         done = self._flight.take(self.rule.arrivals, server.round, self.rule.grace_time)
         # Training ahead of time would expose client state too early: the clients' models, and the optimiser state
         # that evaluations continue from.
-        sim = self.ready.simulation
+        sim = self.prepared.simulation
         function = sim.evaluation.function
         tunes = tests_clients(sim) and "tuned" in sim.evaluation.models
         reads_state = sim.local.remembers and (tunes or (function is not None and function.takes_client))
-        keeps = reads_state or self.ready.layout.personal or self.rule.personal or self.rule.own_models
+        keeps = reads_state or self.prepared.layout.personal or self.rule.personal or self.rule.own_models
         ahead = self.rule.arrivals == 1 and not self.rule.grace_time and not keeps
         arrivals = Arrivals(
             done, self._flight, server, self.rule.work, self._of_tasks, ahead, self._received, self.recording
@@ -75,12 +75,14 @@ class AsynchronousRounds(Rounds):
 
     def _of_tasks(self, tasks: ClientTasks, server: Server, recording: bool = False) -> Clients:
         """Return a handle on the clients of these tasks. They receive a ``Table`` with one row per model version."""
-        ready, local, ids_C = self.ready, self.ready.simulation.local, tasks.ids_C
+        prepared, local, ids_C = self.prepared, self.prepared.simulation.local, tasks.ids_C
         start_C = np.array(tasks.versions).searchsorted(tasks.version_C)
         steps_C = None if self.steps_N is None else self.steps_N[ids_C]
         each = Tasks(steps_C, tasks.round_C, start_C, tasks.version_C)
-        pace = pace_of(self.rule, ready.cohort)
-        plan = plan_tasks(local, ready.shards, ids_C, server.round, ready.block, each, ready.shares, pace)
+        pace = pace_of(self.rule, prepared.cohort)
+        plan = plan_tasks(
+            local, prepared.shards, ids_C, server.round, prepared.block, each, prepared.shares, pace
+        )
         if self._attack_turns:
             plan = replace(plan, attack_turns=self._attack_turns)
         return self.clients(plan, server, recording=recording)
@@ -125,4 +127,4 @@ class AsynchronousRounds(Rounds):
             took_N = took_N + times.upload(ids, sent)
         compute_N = times.compute(ids, work, steps_N, None)
         upload = self._upload if sent == VARIES else None
-        return Flight(times, self.ready.cohort, took_N, compute_N, upload, (received, sent))
+        return Flight(times, self.prepared.cohort, took_N, compute_N, upload, (received, sent))

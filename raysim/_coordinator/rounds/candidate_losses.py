@@ -19,7 +19,7 @@ from raysim._core.traits import trait
 from raysim._exchange.channel.channel import Message
 from raysim._exchange.channel.clients import Clients
 from raysim._exchange.channel.encoding import FLOAT
-from raysim._exchange.channel.exchange import Fleet
+from raysim._exchange.channel.exchange import WorkerGroup
 from raysim._exchange.clock.round_clock import RoundClock, Span
 
 
@@ -27,8 +27,8 @@ class Candidates:
     """The part of a round before its training. It costs nothing unless the selection asks for losses.
 
     Args:
-        ready: the prepared experiment.
-        fleet: the hosts of its clients.
+        prepared: the prepared experiment.
+        worker_group: the workers of its clients.
         server: the server before the round.
 
     Attributes:
@@ -36,39 +36,44 @@ class Candidates:
         asked: the handle on the candidates; None if there are none.
     """
 
-    def __init__(self, ready: Prepared, fleet: Fleet, server: Server) -> None:
-        self.ready, self.fleet, self.server, self._begin = ready, fleet, server, server.state.now
+    def __init__(self, prepared: Prepared, worker_group: WorkerGroup, server: Server) -> None:
+        self.prepared, self.worker_group, self.server, self._begin = (
+            prepared,
+            worker_group,
+            server,
+            server.state.now,
+        )
         self.asked: Clients | None = None
         self._bits_up = self._bits_down = 0
         self._spans: list[Span] = []
 
     def losses(self, ids_C: np.ndarray) -> np.ndarray:
         """Return the losses of these clients, in their order; NaN for those that have left when training begins."""
-        ready, server = self.ready, self.server
+        prepared, server = self.prepared, self.server
         if self.asked:
             raise ConfigError(
                 "Simulation.selection calls Pool.ask_loss twice in a round. Ask all candidates at once."
             )
-        if not ready.simulation.rule.exchanges:
+        if not prepared.simulation.rule.exchanges:
             raise ConfigError(
-                f"Simulation.selection asks clients for their loss, but with {type(ready.simulation.rule).__name__} "
+                f"Simulation.selection asks clients for their loss, but with {type(prepared.simulation.rule).__name__} "
                 "no messages are sent. Use another selection."
             )
-        if ready.channel.group_N is not None:
+        if prepared.channel.group_N is not None:
             raise ConfigError(
                 "Simulation.selection asks candidates for the loss of the global model, but under "
-                f"{type(ready.simulation.rule).__name__} each group has another. Use a selection that reads past "
+                f"{type(prepared.simulation.rule).__name__} each group has another. Use a selection that reads past "
                 "losses, such as Oort."
             )
-        plan = ready.plan_for(ids_C, server.round)
-        clock = ready.times and RoundClock(ready.times, plan, server.state, leave=True)
-        channel = replace(ready.channel, uplink=())  # its transforms are for updates
+        plan = prepared.plan_for(ids_C, server.round)
+        clock = prepared.times and RoundClock(prepared.times, plan, server.state, leave=True)
+        channel = replace(prepared.channel, uplink=())  # its transforms are for updates
         asked = self.asked = Clients(
-            self.fleet, plan, ready.P, ready.shards.number, channel, server.state, clock
+            self.worker_group, plan, prepared.P, prepared.shards.number, channel, server.state, clock
         )
         # A rule with its own downlink keeps all clients up to date, and counts the bits for that itself.
-        model = Message(server.x_P, bits=0) if ready.simulation.rule.own_downlink else server.x_P
-        factors = trait(ready.simulation.rule, "weight_factors") if ready.kinds else None
+        model = Message(server.x_P, bits=0) if prepared.simulation.rule.own_downlink else server.x_P
+        factors = trait(prepared.simulation.rule, "weight_factors") if prepared.kinds else None
         loss_C = (
             asked.rows(functools.partial(candidate_loss, factors=factors), model, width=1)[:, 0]
             .double()
@@ -77,8 +82,8 @@ class Candidates:
         self.server = replace(
             server, state=replace(server.state, downlink=asked.skipped(server).state.downlink)
         )
-        answers = self._wait(clock) if clock else len(ids_C)
-        self._bits_up, self._bits_down = FLOAT * answers, asked.bits_down
+        replies = self._wait(clock) if clock else len(ids_C)
+        self._bits_up, self._bits_down = FLOAT * replies, asked.bits_down
         order = np.argsort(plan.ids_C)
         return np.where(
             self.still_there(ids_C), loss_C[order[plan.ids_C.searchsorted(ids_C, sorter=order)]], np.nan
@@ -90,24 +95,24 @@ class Candidates:
             return
         bits = int(self.asked.received_by(others).sum())
         self._bits_down += bits
-        if self.ready.times and bits:
-            plan = self.ready.plan_for(others, self.server.round)
-            clock = RoundClock(self.ready.times, plan, self.server.state, leave=True)
+        if self.prepared.times and bits:
+            plan = self.prepared.plan_for(others, self.server.round)
+            clock = RoundClock(self.prepared.times, plan, self.server.state, leave=True)
             clock.exchange(self.asked.received_by(plan.ids_C), Work(), None)
             clock.end()
             self._wait(clock)
 
     def idle(self, until: int) -> None:
         """Wait until a time, unless it has passed."""
-        if self.ready.times and until > self.server.state.now:
-            empty = self.ready.plan_for(np.empty(0, np.int64), self.server.round)
-            clock = RoundClock(self.ready.times, empty, self.server.state, until)
+        if self.prepared.times and until > self.server.state.now:
+            empty = self.prepared.plan_for(np.empty(0, np.int64), self.server.round)
+            clock = RoundClock(self.prepared.times, empty, self.server.state, until)
             clock.end()
             self._advance(clock)
 
     def still_there(self, ids_C: np.ndarray) -> np.ndarray:
         """Return whether each client has stayed since the round began, [C] bool."""
-        times = self.ready.times
+        times = self.prepared.times
         if not (self.asked and times and times.devices.availability):
             return np.ones(len(ids_C), bool)
         return self._left(ids_C) > self.server.state.now + times.margin
@@ -119,7 +124,7 @@ class Candidates:
             clients.clock.spans[:0] = self._spans
 
     def _left(self, ids_C: np.ndarray) -> np.ndarray:
-        times = self.ready.times
+        times = self.prepared.times
         assert times is not None
         return times.left(ids_C, times.next(ids_C, self._begin))
 

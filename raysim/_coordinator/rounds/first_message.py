@@ -42,12 +42,12 @@ class FirstMessage:
     def of(cls, clients: Clients, exchange: Exchange, compressor: Compressor | None = None) -> FirstMessage:
         """Measure the message of an exchange. Its clients train, but send nothing and keep nothing."""
         request = clients.asked(exchange, compressor, sends=True)
-        answer = ask(clients.fleet, replace(request, measure=True))
-        varies = answer.bits_C is not None  # without transforms: a client function that counts its own bits
+        reply = ask(clients.worker_group, replace(request, measure=True))
+        varies = reply.bits_C is not None  # without transforms: a client function that counts its own bits
         if request.uplink:
             varies = any(stage.transform.lengths_vary for stage in request.uplink)
         varies = varies or clients.kinds is not None
-        return cls(np.atleast_1d(sent_bits(answer)), answer.work, varies, answer.width)
+        return cls(np.atleast_1d(sent_bits(reply)), reply.work, varies, reply.width)
 
 
 class _Sending(BaseException):
@@ -82,14 +82,14 @@ class BeginningClients(Clients):
             if self.clock:
                 self.clock.exchange(self.received - before, self.message.work, self.message.bits_C)
             raise _Sending
-        answer = ask(self.fleet, replace(self.asked(exchange, compressor, sends=False), measure=True))
+        reply = ask(self.worker_group, replace(self.asked(exchange, compressor, sends=False), measure=True))
         if self.statistics:
-            self.statistics.take_out(answer)
+            self.statistics.take_out(reply)
         if not exchange.measure:
-            self.count([answer], sends=False)
+            self.count([reply], sends=False)
             if self.clock:
-                self.clock.exchange(self.received - before, answer.work, None)
-        return [answer]
+                self.clock.exchange(self.received - before, reply.work, None)
+        return [reply]
 
 
 def up_to_first_message(

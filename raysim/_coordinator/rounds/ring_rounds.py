@@ -18,7 +18,7 @@ from raysim._clients.round_plan import RoundPlan
 from raysim._clients.work_counts import Work
 from raysim._coordinator.prepare import Prepared
 from raysim._coordinator.rounds.timed_round import TimedRounds
-from raysim._coordinator.worker_group import RunFleet
+from raysim._coordinator.worker_group import RunWorkerGroup
 from raysim._core.server import ClockState, Server
 from raysim._core.traits import trait
 from raysim._core.warning_categories import TrainingWarning
@@ -62,10 +62,10 @@ class RingRounds(TimedRounds):
     which each worker loses its state, or -1 if it has none.
     """
 
-    def __init__(self, ready: Prepared, fleet: RunFleet) -> None:
-        super().__init__(ready, fleet)
-        self._copy_rows = fleet.copy_rows
-        self._ids_N = np.arange(ready.shards.number)
+    def __init__(self, prepared: Prepared, worker_group: RunWorkerGroup) -> None:
+        super().__init__(prepared, worker_group)
+        self._copy_rows = worker_group.copy_rows
+        self._ids_N = np.arange(prepared.shards.number)
 
     def next(self, server: Server) -> Clients:
         """Let workers join, and return those that take all their steps; none if they are too few."""
@@ -73,8 +73,10 @@ class RingRounds(TimedRounds):
         begin_N, online_N = self._online(server.state.clock)
         if not online_N.any():
             raise none_left("no client", server.state.now, server.round)
-        if self.ready.simulation.rule.own_models and not server.round:  # also for those that miss this round
-            begin(self.clients(self.ready.plan_for(self._ids_N, 0), server), server)
+        if (
+            self.prepared.simulation.rule.own_models and not server.round
+        ):  # also for those that miss this round
+            begin(self.clients(self.prepared.plan_for(self._ids_N, 0), server), server)
         joins = self._join(server, begin_N, online_N)
         ids = self._ids_N[online_N]
         online = self._plan(ids, server.round, uniform=False)
@@ -127,7 +129,7 @@ class RingRounds(TimedRounds):
 
     def _join(self, server: Server, begin_N: np.ndarray, online_N: np.ndarray) -> Joins:
         """Give a peer's rows to each worker that is online but not up to date. Peers take turns, by their numbers."""
-        rule = self.ready.simulation.rule
+        rule = self.prepared.simulation.rule
         state = server.state
         current_N = online_N  # all build the initial model from the seed
         if state.ring:
@@ -165,7 +167,7 @@ class RingRounds(TimedRounds):
     def _clock(self, server: Server, plan: RoundPlan, online: RoundPlan, joins: Joins) -> RoundClock:
         """Return the clock of the workers that are counted. A skipped round lasts until the last one is lost."""
         ids_C = plan.ids_C
-        stay = self.ready.simulation.rule.everyone and len(ids_C) > 0
+        stay = self.prepared.simulation.rule.everyone and len(ids_C) > 0
         clock = RoundClock(self.times, plan, server.state, stay=stay)
         for each, before in clock.by_bandwidth():
             schedule = self._schedule(each.times, before, online, joins)

@@ -26,7 +26,7 @@ from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.at_server.batch_norm_averaging import ServerStatistics
 from raysim._exchange.channel.at_server.lazy_means import HeldSums
 from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Fleet
+from raysim._exchange.channel.exchange import WorkerGroup
 from raysim._exchange.channel.privacy_read_tracking import EPSILON
 from raysim._exchange.clock.base_classes import SECOND, NoMoreRounds
 from raysim._exchange.clock.round_clock import RoundClock
@@ -54,23 +54,27 @@ class Rounds:
     """Rounds without simulated time: the experiment's selection chooses the cohort, and all of it answers.
 
     Args:
-        ready: the prepared experiment.
-        fleet: the hosts of its clients.
+        prepared: the prepared experiment.
+        worker_group: the workers of its clients.
     """
 
-    def __init__(self, ready: Prepared, fleet: Fleet) -> None:
-        self.ready = ready
-        self.fleet = fleet
-        sim = ready.simulation
+    def __init__(self, prepared: Prepared, worker_group: WorkerGroup) -> None:
+        self.prepared = prepared
+        self.worker_group = worker_group
+        sim = prepared.simulation
         self.recording = sim.record is not None
-        self._roll = Roll(ready.shards.number, lambda: client_names(ready.setup.dataset, ready.shards))
-        self._protected: Protected = _privacy_unit(ready)
-        self._spending = sim.local.privacy and ExampleSpending(sim, ready.setup.local, ready.shards.sizes_N)
-        self._expected = secret_size(sim, ready.shards.number)
+        self._roll = Roll(
+            prepared.shards.number, lambda: client_names(prepared.setup.dataset, prepared.shards)
+        )
+        self._protected: Protected = _privacy_unit(prepared)
+        self._spending = sim.local.privacy and ExampleSpending(
+            sim, prepared.setup.local, prepared.shards.sizes_N
+        )
+        self._expected = secret_size(sim, prepared.shards.number)
         self._pool: Pool | None = None  # of the round in progress
         self._candidates: Clients | None = None  # who reported their losses for it
-        self._held_sums = HeldSums(fleet)
-        self._attackers = Attackers(sim, ready.channel.uplink, ready.shards.number)
+        self._held_sums = HeldSums(worker_group)
+        self._attackers = Attackers(sim, prepared.channel.uplink, prepared.shards.number)
         self._attackers.warn_of_absence()
 
     def defer_model(self, clients: Clients | Arrivals) -> None:
@@ -78,8 +82,10 @@ class Rounds:
 
         Running statistics and the record of each round read the model anyway.
         """
-        is_read = self.ready.statistics or self.recording
-        is_remote = self.ready.simulation.placement.actors or getattr(self.fleet, "counts_traffic", False)
+        is_read = self.prepared.statistics or self.recording
+        is_remote = self.prepared.simulation.placement.actors or getattr(
+            self.worker_group, "counts_traffic", False
+        )
         if type(clients) is Clients and is_remote and not is_read:
             clients.held_sums = self._held_sums
 
@@ -87,7 +93,7 @@ class Rounds:
         """Return which clients may take part in the round that begins with this server, [N] bool; None for all."""
         if self._spending is None:
             return None
-        return self._spending.eligible(server, self.ready.tasks(1, server.round).steps_C)
+        return self._spending.eligible(server, self.prepared.tasks(1, server.round).steps_C)
 
     def next(self, server: Server) -> Clients | Arrivals:
         """Return the rule's handle on the clients of the round that begins with this server.
@@ -95,14 +101,14 @@ class Rounds:
         Raises:
             NoMoreRounds: no client is eligible, or none is available, now or later.
         """
-        selection = self.ready.simulation.selection
+        selection = self.prepared.simulation.selection
         reach = self.reach(server)
         if type(selection) is Uniform:  # it needs no pool and no checks, whose time small rounds would feel
             ids, uniform = self._attackers.cohort(reach)
             plan = self._plan(ids, server.round, uniform)
             self._announce_next_round(plan)
             return self.begin_cohort(plan, server)
-        candidates = Candidates(self.ready, self.fleet, server)
+        candidates = Candidates(self.prepared, self.worker_group, server)
         pool = Pool(
             reach, self._roll, server.state.selection, selection.remembers, candidates.losses, self._protected
         )
@@ -124,20 +130,20 @@ class Rounds:
         return clients
 
     def _announce_next_round(self, plan: RoundPlan) -> None:
-        """Tell a fleet of actors the plan after this one, if nothing but the seed decides it."""
-        ready = self.ready
-        expect = getattr(self.fleet, "expect_round", None)
-        is_regular = plan.uniform and plan.tasks is ALIKE and not ready.kinds
+        """Tell a worker group of actors the plan after this one, if nothing but the seed decides it."""
+        prepared = self.prepared
+        expect = getattr(self.worker_group, "expect_round", None)
+        is_regular = plan.uniform and plan.tasks is ALIKE and not prepared.kinds
         if (
             expect
             and is_regular
-            and ready.cohort < ready.shards.number
-            and plan.round + 1 < ready.simulation.rounds
+            and prepared.cohort < prepared.shards.number
+            and plan.round + 1 < prepared.simulation.rounds
         ):
-            expect(functools.partial(ready.plan, plan.round + 1))
+            expect(functools.partial(prepared.plan, plan.round + 1))
 
     def _plan(self, ids: np.ndarray, round: int, uniform: bool) -> RoundPlan:
-        plan = self.ready.plan_for(ids, round, self.tasks(ids, round))
+        plan = self.prepared.plan_for(ids, round, self.tasks(ids, round))
         return plan if uniform else replace(plan, uniform=False)
 
     def reach(self, server: Server) -> Reach:
@@ -146,20 +152,28 @@ class Rounds:
         Raises:
             NoMoreRounds: too few are eligible.
         """
-        ready = self.ready
-        sim = self.ready.simulation
+        prepared = self.prepared
+        sim = self.prepared.simulation
         eligible_N = self.eligible(server)
-        number = ready.shards.number if eligible_N is None else int(eligible_N.sum())
-        if number == ready.shards.number:
+        number = prepared.shards.number if eligible_N is None else int(eligible_N.sum())
+        if number == prepared.shards.number:
             eligible_N = None
-        elif needs_everyone(sim.rule, sim.local, sim.devices) or not self.enough(min(number, ready.cohort)):
-            who = f"Only {number} of {ready.shards.number} clients" if number else "No client"
+        elif needs_everyone(sim.rule, sim.local, sim.devices) or not self.enough(
+            min(number, prepared.cohort)
+        ):
+            who = f"Only {number} of {prepared.shards.number} clients" if number else "No client"
             too_few = ", too few for this experiment" if number else ""
             raise NoMoreRounds(
                 f"{who} may still take part{too_few}: the run ends after round {server.round}."
             )
         return Reach(
-            sim.seed, server.round, ready.shards, ready.cohort, ready.times, server.state.now, eligible_N
+            sim.seed,
+            server.round,
+            prepared.shards,
+            prepared.cohort,
+            prepared.times,
+            server.state.now,
+            eligible_N,
         )
 
     def _drop_offline(
@@ -170,7 +184,9 @@ class Rounds:
         online = candidates.still_there(ids)
         if not self.enough(int(online.sum())):
             online[:] = False
-            if len(ids) or not trait(self.ready.simulation.selection, "may_choose_nobody", inherited=False):
+            if len(ids) or not trait(
+                self.prepared.simulation.selection, "may_choose_nobody", inherited=False
+            ):
                 warnings.warn(TOO_FEW, TrainingWarning, stacklevel=2)
                 candidates.idle(reach.arrival())  # or all later rounds would find the same clients offline
         if weight is not None:
@@ -181,16 +197,16 @@ class Rounds:
         """Return whether the rule can run a round with so many clients."""
         if not number:
             return False
-        ready = self.ready
+        prepared = self.prepared
         try:
-            ready.simulation.rule.fit(ready.shards.number, number, ready.simulation.local)
+            prepared.simulation.rule.fit(prepared.shards.number, number, prepared.simulation.local)
         except ConfigError:
             return False
         return True
 
     def tasks(self, ids: np.ndarray, round: int) -> Tasks:
         """Return the steps of a round's clients, if they are not those of ``Local``."""
-        return self.ready.tasks(len(ids), round)
+        return self.prepared.tasks(len(ids), round)
 
     def begin_cohort(self, plan: RoundPlan, server: Server) -> Clients:
         """Return the handle on a cohort that begins to train."""
@@ -209,7 +225,9 @@ class Rounds:
         after = clients.skipped(server)
         if not clients.plan.expected:
             return after
-        plan = self.ready.plan_for(np.zeros(1, np.int64), server.round, self.ready.tasks(1, server.round))
+        plan = self.prepared.plan_for(
+            np.zeros(1, np.int64), server.round, self.prepared.tasks(1, server.round)
+        )
         plan = replace(plan, uniform=False, expected=clients.plan.expected)
         empty = self.clients(plan, after, kind=EmptyCohort, recording=False)
         after = run(empty, after)
@@ -227,7 +245,7 @@ class Rounds:
         if pool is None or not isinstance(clients, Clients):
             return after
         kept = history.stored_state(pool.state)
-        if self.ready.simulation.selection.remembers:
+        if self.prepared.simulation.selection.remembers:
             kept |= history.with_round(before.state.selection, pool.total, before.round, _outcome(clients))
         return replace(after, state=replace(after.state, selection=kept))
 
@@ -248,34 +266,41 @@ class Rounds:
             kind: ``Clients``, or a subclass.
             options: more arguments of ``Clients``.
         """
-        ready = self.ready
+        prepared = self.prepared
         statistics = None
-        rule = ready.simulation.rule
+        rule = prepared.simulation.rule
         if (
-            ready.statistics
+            prepared.statistics
             and rule.waits
-            and not ready.channel.protects
+            and not prepared.channel.protects
             and not trait(rule, "several_models")
         ):
-            statistics = ServerStatistics(server.x_P, ready.statistics, ready.channel.own_rule)
+            statistics = ServerStatistics(server.x_P, prepared.statistics, prepared.channel.own_rule)
         options = {"statistics": statistics, "recording": self.recording} | options
         if plan.expected and kind is Clients:
             kind = cast("Callable[..., C]", SecretCohort)
         clients = kind(
-            self.fleet, plan, ready.P, ready.shards.number, ready.channel, server.state, clock, **options
+            self.worker_group,
+            plan,
+            prepared.P,
+            prepared.shards.number,
+            prepared.channel,
+            server.state,
+            clock,
+            **options,
         )
-        clients.model = ready.setup.module, ready.network, ready.layout
-        clients.dataset = ready.setup.dataset
-        clients.share_examples = ready.shards.sharing is not None
-        clients.initial_models = functools.partial(initial_models, ready)
+        clients.model = prepared.setup.module, prepared.network, prepared.layout
+        clients.dataset = prepared.setup.dataset
+        clients.share_examples = prepared.shards.sharing is not None
+        clients.initial_models = functools.partial(initial_models, prepared)
         if self._candidates:
             clients.hold(self._candidates)
         return clients
 
 
-def _privacy_unit(ready: Prepared) -> Protected:
+def _privacy_unit(prepared: Prepared) -> Protected:
     """Return whose privacy the run claims: "examples" or "clients". None for no claim, or a withdrawable ε."""
-    sim = ready.simulation
+    sim = prepared.simulation
     if sim.local.privacy:
         return "examples"
     noised = any(getattr(transform, "delta", None) for transform in sim.uplink)

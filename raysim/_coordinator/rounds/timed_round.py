@@ -20,7 +20,7 @@ from raysim._core.warning_categories import TrainingWarning
 from raysim._exchange.channel.async_arrivals import Arrivals
 from raysim._exchange.channel.at_server.in_id_order import as_rule_sees
 from raysim._exchange.channel.clients import Clients
-from raysim._exchange.channel.exchange import Fleet
+from raysim._exchange.channel.exchange import WorkerGroup
 from raysim._exchange.clock.base_classes import require_time
 from raysim._exchange.clock.client_times import ClientTimes
 from raysim._exchange.clock.equal_time import equal_time_steps
@@ -36,10 +36,10 @@ SKIPPED = (
 class TimedRounds(Rounds):
     """Rounds of rules that wait for clients whose devices take time. Arguments as for ``Rounds``."""
 
-    def __init__(self, ready: Prepared, fleet: Fleet) -> None:
-        super().__init__(ready, fleet)
-        assert ready.times is not None
-        self.times: ClientTimes = ready.times
+    def __init__(self, prepared: Prepared, worker_group: WorkerGroup) -> None:
+        super().__init__(prepared, worker_group)
+        assert prepared.times is not None
+        self.times: ClientTimes = prepared.times
 
     def next(self, server: Server) -> Clients | Arrivals:
         """Return the next round's cohort with its clock; the cohort is empty if the round is skipped."""
@@ -48,7 +48,7 @@ class TimedRounds(Rounds):
 
     def tasks(self, ids: np.ndarray, round: int) -> Tasks:
         """Return the steps of a round's clients, which may depend on their speeds."""
-        local = self.ready.simulation.local
+        local = self.prepared.simulation.local
         if local.work != "equal time" or not len(ids):
             return super().tasks(ids, round)
         assert local.steps is not None
@@ -56,7 +56,7 @@ class TimedRounds(Rounds):
 
     def begin_cohort(self, plan: RoundPlan, server: Server) -> Clients:
         """Return the handle on the cohort's clients whose updates count in this round, with their clock."""
-        sim, times = self.ready.simulation, self.times
+        sim, times = self.prepared.simulation, self.times
         if sim.waiting:  # fast clients take part more often
             plan = replace(plan, uniform=False)
         if not sim.waiting and not times.devices.loses:
@@ -75,7 +75,7 @@ class TimedRounds(Rounds):
         The other clients discard their work in this round. If it is skipped, so do those whose messages arrived in
         time: these are not late, and their bits count. A client that is offline until the round ends receives nothing.
         """
-        ready, times, sim = self.ready, self.times, self.ready.simulation
+        prepared, times, sim = self.prepared, self.times, self.prepared.simulation
         ids_C, begin = plan.ids_C, server.state.now
 
         def begin_clients(senders: RoundPlan) -> BeginningClients:
@@ -83,9 +83,9 @@ class TimedRounds(Rounds):
             return self.clients(plan, server, clock, BeginningClients, senders=senders, recording=False)
 
         def begin_round(clients: Clients) -> None:
-            given = Server(server.x_or_deferred, server.round, server.state, ready.statistics)
-            given = copy_server(given, with_state=True) if ready.channel.own_rule else given
-            sim.rule.round(as_rule_sees(clients, ready.channel.by_id), given)
+            given = Server(server.x_or_deferred, server.round, server.state, prepared.statistics)
+            given = copy_server(given, with_state=True) if prepared.channel.own_rule else given
+            sim.rule.round(as_rule_sees(clients, prepared.channel.by_id), given)
 
         begun = up_to_first_message(begin_round, begin_clients, plan)
         assert begun.clock is not None
@@ -102,7 +102,7 @@ class TimedRounds(Rounds):
         last_C = (end_C == end) & (end_C == arrival_C)
         if begun.message is not None and last_C.any():  # by the clock that adds up the parts of a message
             end = int(begun.clock.ready_C[last_C].max())
-        counted = plan.only(counted_C, plan.steps_C(sim.local, ready.shards.sizes_N[ids_C]))
+        counted = plan.only(counted_C, plan.steps_C(sim.local, prepared.shards.sizes_N[ids_C]))
         clock = RoundClock(times, counted, server.state, end)
         if begun.message is not None:
             clock.follow(begun.clock)

@@ -31,19 +31,19 @@ STILL_STATISTICS = (
 )
 
 
-def check_training(ready: Prepared, clients: Clients | Arrivals, before: Server, after: Server) -> None:
+def check_training(prepared: Prepared, clients: Clients | Arrivals, before: Server, after: Server) -> None:
     """Refuse a round that has left the user's own training out, and warn of what the first rounds have not used."""
-    sim = ready.simulation
+    sim = prepared.simulation
     took_gradients = clients.passed or clients.stepped
     if sim.local.is_own and took_gradients and STEPS not in clients.reports:
         raise ConfigError(NOT_ON_ROWS)
     if not before.round and clients.passed and not clients.stepped:
-        warn_of_no_steps(sim, ready.network.draws)
+        warn_of_no_steps(sim, prepared.network.draws)
     # A rule may only collect gradients in its first round.
     if not took_gradients or after.round != min(2, sim.rounds):
         return
     uses_optimizer = any(work.trains or work.reads_optimizer for work in clients.works)
-    if ready.channel.own_rule and not uses_optimizer and not is_plain(sim.local.optimizer):
+    if prepared.channel.own_rule and not uses_optimizer and not is_plain(sim.local.optimizer):
         warnings.warn(
             ONLY_GRADIENTS.format(rule=type(sim.rule).__name__, optimizer=sim.local.optimizer),
             UnusedFieldWarning,
@@ -51,13 +51,19 @@ def check_training(ready: Prepared, clients: Clients | Arrivals, before: Server,
         )
     if sim.rule.personal and sim.rule.own_models and any(work.trains for work in clients.works):
         return  # the clients' models are evaluated, and each has its own running statistics
-    if (ready.channel.own_rule or is_users(sim.local.optimizer)) and _has_still_statistics(ready, after):
+    if (prepared.channel.own_rule or is_users(sim.local.optimizer)) and _has_still_statistics(
+        prepared, after
+    ):
         warnings.warn(STILL_STATISTICS, TrainingWarning, stacklevel=2)
 
 
-def _has_still_statistics(ready: Prepared, server: Server) -> bool:
-    S = ready.statistics
-    if not S or not ready.network.running.names or ready.simulation.evaluation.statistics == "reestimated":
+def _has_still_statistics(prepared: Prepared, server: Server) -> bool:
+    S = prepared.statistics
+    if (
+        not S
+        or not prepared.network.running.names
+        or prepared.simulation.evaluation.statistics == "reestimated"
+    ):
         return False
-    is_still_P = torch.isclose(server.x_P, ready.initial())
+    is_still_P = torch.isclose(server.x_P, prepared.initial())
     return bool(is_still_P[-S:].all() and not is_still_P.all())

@@ -37,7 +37,7 @@ __getattr__ = old_names.names(__name__)
 # ---- data and network ------------------------------------------------------------------------------------------------
 
 
-def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, ready: Prepared) -> Origin:
+def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, prepared: Prepared) -> Origin:
     """Return what a resumed run began with, and check that its data and network are still the same.
 
     On another kind of machine the numbers may differ by rounding, which is a warning.
@@ -46,33 +46,33 @@ def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, ready
         place: the run's folder as the user named it.
         path: the same folder, or its working folder on this machine.
         last: the checkpoint that the run continues from; None from round 0.
-        ready: the experiment.
+        prepared: the experiment.
 
     Raises:
         ConfigError: the data or the network differ.
     """
     text = file_io.text(path, EXPERIMENT)
     first = None if text is None else experiment_comparison.stored_experiment(text, place)
-    now = provenance.origin_of(ready.simulation, ready.setup, first)
+    now = provenance.origin_of(prepared.simulation, prepared.setup, first)
     then: Origin | None = (last.manifest if last else reading.read_status_or_start(path)).get("origin")
     if then is None:  # an earlier release began the run
         now.pop("format", None)
         return now
     format = last.manifest.get("format", 1) if last else manifest.FORMAT
-    then = corrections.as_corrected(then, now, ready, format)
+    then = corrections.as_corrected(then, now, prepared, format)
     try:
         _require_same_arrays(
             place, then, {name: each for name, each in now["data"].items() if name != "devices"}
         )
     except ConfigError as error:
-        fault = reader_corrections.misread(ready.simulation.data, format)
+        fault = reader_corrections.misread(prepared.simulation.data, format)
         if not fault:
-            files = ", ".join(file_paths.paths(ready.simulation.data)[:3])
+            files = ", ".join(file_paths.paths(prepared.simulation.data)[:3])
             raise ConfigError(f"{error} The data were read from {files}." if files else str(error)) from None
         then = reader_corrections.with_corrected_data(place, then, now, fault)
     rounded = _require_same_arrays(place, then, now["data"], now["weights"])
     same_torch = then["machine"]["torch"] == now["machine"]["torch"]
-    other = same_torch and not provenance.is_same_network(then, ready.setup.module)
+    other = same_torch and not provenance.is_same_network(then, prepared.setup.module)
     recorded = then["outputs"]["kind"]  # "" if that version of raysim could not call the network
     if other or (recorded and not provenance.alike(then["outputs"], now["outputs"])):
         raise ConfigError(

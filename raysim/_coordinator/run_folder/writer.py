@@ -73,7 +73,7 @@ if TYPE_CHECKING:
     from raysim._coordinator.listeners.events import EventLog
     from raysim._coordinator.outcome import Tally
     from raysim._coordinator.prepare import Prepared
-    from raysim._coordinator.worker_group import RunFleet
+    from raysim._coordinator.worker_group import RunWorkerGroup
     from raysim._experiment.simulation import Simulation
 
 __getattr__ = old_names.names(__name__)
@@ -153,8 +153,8 @@ class RunState(Protocol):
     """The state of a run that its record reads. The ``Coordinator`` has it, and describes it."""
 
     simulation: Simulation
-    ready: Prepared
-    fleet: RunFleet
+    prepared: Prepared
+    worker_group: RunWorkerGroup
     log: EventLog
     server: Server
     tally: Tally
@@ -166,7 +166,7 @@ class RunState(Protocol):
 
 @runtime_checkable
 class RowsAtUrl(Protocol):
-    """A fleet whose hosts write and read the clients' rows behind a URL. ``RayFleet`` describes the methods."""
+    """Workers that write and read the clients' rows behind a URL. ``RayWorkerGroup`` describes the methods."""
 
     def reaches(self, url: str, token: str) -> bool:
         """Return whether they can."""
@@ -184,10 +184,10 @@ class RowsAtUrl(Protocol):
 def checkpoint_facts(run: RunState) -> dict[str, Any]:
     """Return what every checkpoint says of its run, for ``read_choices`` and ``Coordinator.restore``."""
     return {
-        "form": run.ready.form,
-        "block": run.ready.block,
-        "device": run.ready.device,
-        "network": run.ready.network_facts(),
+        "form": run.prepared.backend,
+        "block": run.prepared.block,
+        "device": run.prepared.device,
+        "network": run.prepared.network_facts(),
         "tally": dataclasses.asdict(run.tally),
         "measured": dict(run.measured),  # for a run that turns out to end with this round
     }
@@ -207,8 +207,8 @@ class RunRecord(Listener):
         return list(self.last.manifest.get("rows", [])) if self.last else [], kept(run.tables)
 
     def load_rows(self, run: RunState) -> None:
-        """Give the run's hosts the clients' rows of the last checkpoint; none if there is none."""
-        run.fleet.load_rows(self.last.rows() if self.last else [])
+        """Give the run's workers the clients' rows of the last checkpoint; none if there is none."""
+        run.worker_group.load_rows(self.last.rows() if self.last else [])
 
     def update_experiment(self, run: RunState) -> None:
         """Record the rounds and stop rules of a run that has rounds left."""
@@ -298,25 +298,25 @@ class RunFolder(RunRecord):
         except StorageError as error:
             raise CheckpointError(f"The run at {remote.url} cannot be read: {error}.") from None
 
-    def record_origin(self, ready: Prepared) -> None:
+    def record_origin(self, prepared: Prepared) -> None:
         """Record the data and the network of a new run, or compare those of a resumed one.
 
         Raises:
             ConfigError: the run began with other data or another network.
         """
         if not self.resume:
-            digest = lambda: provenance.of_data(ready.setup.dataset, ready.shards)
-            data = preparation_cache.get_or_make("fingerprints", ready.simulation, digest)
-            self._origin = provenance.origin_of(ready.simulation, ready.setup, data=data)
+            digest = lambda: provenance.of_data(prepared.setup.dataset, prepared.shards)
+            data = preparation_cache.get_or_make("fingerprints", prepared.simulation, digest)
+            self._origin = provenance.origin_of(prepared.simulation, prepared.setup, data=data)
             return
-        self._origin = resuming.resumed_origin(self.place, self.path, self.last, ready)
+        self._origin = resuming.resumed_origin(self.place, self.path, self.last, prepared)
         if self.last:
-            self.last = corrections.upgrade_checkpoint(self.last, ready, self.place)
+            self.last = corrections.upgrade_checkpoint(self.last, prepared, self.place)
 
     def load_rows(self, run: RunState) -> None:
         """See ``RunRecord``. Actors fetch rows from behind a URL themselves. If these are damaged, go further back."""
         if self.last and (files := self.last.remote_rows()):
-            if isinstance(run.fleet, RowsAtUrl) and run.fleet.download_rows(files):
+            if isinstance(run.worker_group, RowsAtUrl) and run.worker_group.download_rows(files):
                 return
             try:
                 self.last.rows()
@@ -327,12 +327,12 @@ class RunFolder(RunRecord):
                 last, self._unusable = resuming.choose_checkpoint(
                     folders, self.path, run.simulation, self.place
                 )
-                self.last = last and corrections.upgrade_checkpoint(last, run.ready, self.place)
+                self.last = last and corrections.upgrade_checkpoint(last, run.prepared, self.place)
         super().load_rows(run)
 
     def begin(self, run: RunState) -> tuple[list[Row], list[DataFrame]]:
         """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
-        gpus = hardware_fingerprint.on_gpus(run.fleet.kernels, run.simulation.execution)
+        gpus = hardware_fingerprint.on_gpus(run.worker_group.kernels, run.simulation.execution)
         if self.resume:
             resuming.warn_of_other_gpus(self.place, self._origin, gpus)
         else:
@@ -345,11 +345,11 @@ class RunFolder(RunRecord):
             file_io.write(file, "".join(map(self._metrics.add, rows)))
         tables = reading.read_clients(self.path, saved["round"], saved.get("client_rows", 0)) if saved else []
         if not saved:
-            self._describe(run.ready)
+            self._describe(run.prepared)
         self._client_tables, self._cohort_rows, run.cohorts = len(tables), saved.get("cohort_rows", 0), []
         self._set_status("running", run)
         if OUTLINE not in self._files:  # an earlier release began the run
-            self._describe(run.ready)
+            self._describe(run.prepared)
         self._truncate_cohorts(run.server.round)
         return rows, tables
 
@@ -364,17 +364,17 @@ class RunFolder(RunRecord):
         checkpoint.set_aside(checkpoint.folders(file_io.folder(self.path), self.path), None)
         self.last = None
 
-    def _describe(self, ready: Prepared) -> None:
+    def _describe(self, prepared: Prepared) -> None:
         """Write what readers of the result need of the network and the data."""
-        shapes = dict(zip(ready.network.names, map(list, ready.network.shapes), strict=True))
+        shapes = dict(zip(prepared.network.names, map(list, prepared.network.shapes), strict=True))
         layers: dict[str, Any] = {"parameters": shapes}
-        if types := special_types(ready.network.parameters.named):
+        if types := special_types(prepared.network.parameters.named):
             layers["integers"] = types  # complex ones too
         self._write_listed(LAYERS, json.dumps(layers, indent=1).encode())
-        if notes := ready.setup.dataset.notes:
+        if notes := prepared.setup.dataset.notes:
             self._write_listed(NOTES, json.dumps({"notes": notes}, indent=1, ensure_ascii=False).encode())
         self._write_listed(
-            OUTLINE, outline_text(ready.setup.dataset, ready.shards, ready.simulation).encode()
+            OUTLINE, outline_text(prepared.setup.dataset, prepared.shards, prepared.simulation).encode()
         )
 
     def _truncate_cohorts(self, last: int) -> None:
@@ -456,9 +456,9 @@ class RunFolder(RunRecord):
             **({"timed": True} if timed else {}),
         }
         # Writing copies vectors, on top of the memory that training keeps for its next step.
-        if run.ready.large:
+        if run.prepared.large:
             give_back()
-        save_rows, keep = run.fleet.save_rows, run.simulation.keep_checkpoints
+        save_rows, keep = run.worker_group.save_rows, run.simulation.keep_checkpoints
         if self.upload:
             uploaded = self._upload_rows(run, self.upload)
             last = checkpoint.save(self.path, run.server, save_rows, facts, self.place, uploaded=uploaded)
@@ -472,12 +472,12 @@ class RunFolder(RunRecord):
     def _upload_rows(self, run: RunState, upload: file_io.Upload) -> list[RowFile]:
         """Let actors write their rows behind the URL. Return no files if the rows must go through this process."""
         url, round = upload.storage.url, run.server.round
-        if isinstance(run.fleet, RowsAtUrl) and run.fleet.reaches(url, self.owner.token):
+        if isinstance(run.worker_group, RowsAtUrl) and run.worker_group.reaches(url, self.owner.token):
             with contextlib.suppress(
                 StorageError
             ):  # on the other way, a refusal leaves the rows on this disk
                 checkpoint.withdraw(upload, round)
-                return run.fleet.upload_rows(f"{url}/{checkpoint.folder_name(round)}")
+                return run.worker_group.upload_rows(f"{url}/{checkpoint.folder_name(round)}")
         return []
 
     def _write_clients(self, run: RunState) -> None:
@@ -527,8 +527,8 @@ class RunFolder(RunRecord):
             "rounds": run.simulation.rounds,
             "stop": written(run.simulation.stop),
             "personal": is_personal(run.simulation),
-            "form": run.ready.form,
-            "block": run.ready.block,
+            "form": run.prepared.backend,
+            "block": run.prepared.block,
             "seconds": run.tally.seconds,
             "client_updates": run.tally.client_updates,
             "bits_up": run.tally.bits_up,

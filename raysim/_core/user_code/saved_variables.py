@@ -105,16 +105,16 @@ class SavedVariables:
         elif type(value) is random.Random:
             self._later(value.setstate, value.getstate())
         elif isinstance(value, Tensor):
-            if value.layout == torch.strided and self._has_room(value.nbytes):
+            if value.layout == torch.strided and self._has_capacity(value.nbytes):
                 self._later(_restore_tensor, value, value.detach().clone())
         elif isinstance(value, np.ndarray):
-            if type(value) is np.ndarray and value.flags.writeable and self._has_room(value.nbytes):
+            if type(value) is np.ndarray and value.flags.writeable and self._has_capacity(value.nbytes):
                 self._later(_restore_array, value, value.copy())
         else:
             return False
         return True
 
-    def _has_room(self, size: int) -> bool:
+    def _has_capacity(self, size: int) -> bool:
         if self._bytes + size > MOST_BYTES:
             return False
         self._bytes += size

@@ -9,12 +9,12 @@ The server's half:
                               the clock
 
 The clients' half:
-    block_reply.py            runs the client function on each block of a host
+    block_reply.py            runs the client function on each block of a worker
     client_uplink.py          applies the transforms in attacks/, privacy/ and compressors/ to the rows
     message_recorder.py       records the norm and direction of each client's update
 
 Both:
-    exchange.py               the request, the answers, and their sum with the same bits on any number of hosts
+    exchange.py               the request, the answers, and their sum with the same bits on any number of workers
     channel.py                an experiment's transforms and compressor
     transforms.py             base classes of transforms; sender.py and server_context.py are what they are given
     named_shapes.py           the shapes of a row's parameters, with their names

@@ -75,7 +75,7 @@ class Arrivals(Ledger):
         assert server.state.flight is not None
         self._before = server.state.flight
         self._rows, self._reports = dict(self._before.rows), dict(self._before.reports)
-        self._answer: Tensor | None = None
+        self._reply: Tensor | None = None
         # Each entry includes the positions of its clients in this round:
         self._exchanges: list[tuple[Clients, np.ndarray]] = []
         self._row_P: Tensor | None = None  # of the client that arrived, if it was trained ahead of time
@@ -113,7 +113,7 @@ class Arrivals(Ledger):
 
     def answer(self, x_P: Tensor) -> None:
         """Let the client that arrived continue from this model instead of the server's."""
-        self._answer = x_P
+        self._reply = x_P
 
     def sum(self, weight_C: np.ndarray | float = 1.0) -> Tensor:
         """Σ_c w_c of the rows that clients sent, [P]. Call it once."""
@@ -242,7 +242,7 @@ class Arrivals(Ledger):
         ):  # the clients have trained and sent their results, although the rule ignores them
             self.sum(0.0)
         version = self.round + 1
-        next_P = server.x_P if self._answer is None else self._answer
+        next_P = server.x_P if self._reply is None else self._reply
         tasks = self.flight.end(version, next_P)
         versions = self.flight.versions
         starts = {self.round: self._server.x_P, version: next_P, **self._before.starts}

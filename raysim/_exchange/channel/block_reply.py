@@ -1,4 +1,4 @@
-"""The clients' half of an exchange: a host runs the client function on each of its blocks.
+"""The clients' half of an exchange: a worker runs the client function on each of its blocks.
 
 ``run_block`` says what happens to a block. The rest cuts blocks into stacks that fit into memory, adds up their
 results, and names the client for which a function fails.
@@ -30,7 +30,7 @@ from raysim._clients.round_plan import RoundPlan
 from raysim._clients.training.local_training import weighted_sum
 from raysim._clients.user_client_function import OwnFunction
 from raysim._clients.work_counts import Work
-from raysim._clients.worker import ClientError, Host
+from raysim._clients.worker import ClientError, ClientWorker
 from raysim._core.files.job_input_cache import Changed
 from raysim._core.gpu_arithmetic import gpu_arithmetic
 from raysim._core.optimizer_calls import (
@@ -113,7 +113,7 @@ def run_block(
     moved = None
     bits_C = None
     _follow_own_function(cohort, exchange)
-    sums = may_sum(exchange, cohort.host)
+    sums = may_sum(exchange, cohort.worker)
     exchange = _with_watched_function(with_weights(exchange) if sums else exchange, cohort)
     group_C = None if exchange.group_N is None else exchange.group_N[cohort.ids_C]
     one_sum = group_C is None or (group_C == group_C[0]).all()
@@ -148,14 +148,16 @@ def run_block(
 
 def _follow_own_function(cohort: Cohort, exchange: Exchange) -> None:
     """Prepare a cohort for the user's client function or optimiser, if it will run one."""
-    host = cohort.host
+    worker = cohort.worker
     is_own = global_generators.has_own_code((exchange.function, exchange.shared))
     is_own |= exchange.function in (Cohort.gradient, Cohort.train, Cohort.update)
-    if not is_own and not (is_users(host.local.optimizer) and needs_loss(host.local.optimizer)):
+    if not is_own and not (is_users(worker.local.optimizer) and needs_loss(worker.local.optimizer)):
         return
     is_merged = getattr(cohort, "merges_trials", False)  # then the server's vectors are rows too
     common = () if is_merged else set(map(id, leaves(exchange.shared)))
-    cohort.own = OwnFunction(host.local, host.examples.shards.sizes_N[cohort.ids_C], cohort.steps_C, common)
+    cohort.own = OwnFunction(
+        worker.local, worker.examples.shards.sizes_N[cohort.ids_C], cohort.steps_C, common
+    )
     if is_own:
         cohort.running.in_phases = True
         names = getattr(getattr(exchange.function, "__code__", None), "co_names", ())
@@ -165,13 +167,13 @@ def _follow_own_function(cohort: Cohort, exchange: Exchange) -> None:
 def _with_watched_function(exchange: Exchange, cohort: Cohort) -> Exchange:
     """Return the request with a user's function made to report if it reaches examples or losses past DP-SGD."""
     function = exchange.function
-    privacy = cohort.host.local.privacy  # a stack of trials has no single ``cohort.local``
+    privacy = cohort.worker.local.privacy  # a stack of trials has no single ``cohort.local``
     noised = privacy is not None and privacy.noise_multiplier != 0
     if cohort.measure or not noised or not global_generators.has_own_code((function, exchange.shared)):
         return exchange
 
     def read(name: str) -> Any:
-        if name in ("host", "workspace", "reports"):
+        if name in ("worker", "host", "workspace", "reports"):
             cohort.report(READ_AT_CLIENT + name, torch.ones(len(cohort)))
         return getattr(cohort, name)
 
@@ -228,24 +230,26 @@ def _rows(result: Any, cohort: Cohort, exchange: Exchange) -> Parts:
     return parts_of(result)
 
 
-# ---- all blocks of a host --------------------------------------------------------------------------------------
+# ---- all blocks of a worker --------------------------------------------------------------------------------------
 
 
-def answer(host: Host, exchange: Exchange) -> Partial:
-    """Run an exchange on a host's blocks of the cohort, which ``exchange.plan`` lists.
+def reply(worker: ClientWorker, exchange: Exchange) -> Partial:
+    """Run an exchange on a worker's blocks of the cohort, which ``exchange.plan`` lists.
 
     Raises:
         ClientError: the function failed for a client.
     """
     if exchange.collect is not None:
-        return Partial(host.held.pop(exchange.collect), keeps=bool(host.rows.tensors))
+        return Partial(worker.held.pop(exchange.collect), keeps=bool(worker.rows.tensors))
     if exchange.hold:
-        host.held = {ticket: nodes for ticket, nodes in host.held.items() if ticket in exchange.hold.wanted}
+        worker.held = {
+            ticket: nodes for ticket, nodes in worker.held.items() if ticket in exchange.hold.wanted
+        }
     plan = exchange.plan
     values = exchange.values
     code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
     # Users' code must draw the same numbers on any host.
-    needs_seed = host.own_code or global_generators.has_own_code(code)
+    needs_seed = worker.own_code or global_generators.has_own_code(code)
     kind = memory_key(exchange)
     sums = _Sums(exchange)
 
@@ -253,9 +257,9 @@ def answer(host: Host, exchange: Exchange) -> Partial:
         return replace(request, shared=lent.for_block()) if lent else request
 
     def compute(begin: int, end: int) -> BlockResult:
-        host.use_data_of(plan.began(begin))
+        worker.use_data_of(plan.began(begin))
         cohort = Cohort(
-            host,
+            worker,
             plan,
             begin,
             end,
@@ -267,27 +271,29 @@ def answer(host: Host, exchange: Exchange) -> Partial:
         if not needs_seed:
             return _run_or_explain(cohort, request)
         round = plan.round if plan.tasks.round_C is None else int(plan.tasks.round_C[begin])
-        global_generators.seed(host.seed, round, "block", *cohort.ids_C[:1].tolist(), request.number)
+        global_generators.seed(worker.seed, round, "block", *cohort.ids_C[:1].tolist(), request.number)
         return _run_or_explain(cohort, for_block())
 
     def trial(few: RoundPlan) -> ClientState:
-        cohort = Cohort(host, few, 0, len(few.ids_C), True, request.statistics_S)
+        cohort = Cohort(worker, few, 0, len(few.ids_C), True, request.statistics_S)
         _run_or_explain(cohort, for_block())
         return cohort.state
 
-    with gpu_arithmetic(host.device, host.arithmetic):
-        host.expect(plan.ids_C)
-        moved = host.stacks.alone(lambda: [on_device(host.server.instead_of(v), host.device) for v in values])
+    with gpu_arithmetic(worker.device, worker.arithmetic):
+        worker.expect(plan.ids_C)
+        moved = worker.stacks.alone(
+            lambda: [on_device(worker.server.instead_of(v), worker.device) for v in values]
+        )
         request = exchange if all(map(operator.is_, moved, values)) else exchange.with_values(moved)
         lent = LentValues(request.shared) if needs_seed and global_generators.has_own_code(code[:2]) else None
-        max_clients = stack_size(host, kind, plan, trial)
+        max_clients = stack_size(worker, kind, plan, trial)
         with global_generators.restored() if needs_seed else contextlib.nullcontext():
             for block, (begin, end) in enumerate(itertools.pairwise(plan.bounds.tolist()), plan.first):
                 pieces = _same_attacks(exchange, begin, end)
-                stacks = (host.stacks.over(kind, a, b, compute, max_clients) for a, b in pieces)
+                stacks = (worker.stacks.over(kind, a, b, compute, max_clients) for a, b in pieces)
                 sums.add(block, itertools.chain.from_iterable(stacks))
-        partial = sums.partial(keeps=bool(host.rows.tensors))
-        return _hold_sums(host, partial, exchange.hold.ticket) if exchange.hold else partial
+        partial = sums.partial(keeps=bool(worker.rows.tensors))
+        return _hold_sums(worker, partial, exchange.hold.ticket) if exchange.hold else partial
 
 
 def _same_attacks(exchange: Exchange, begin: int, end: int) -> list[tuple[int, int]]:
@@ -301,9 +307,9 @@ def _same_attacks(exchange: Exchange, begin: int, end: int) -> list[tuple[int, i
     return list(itertools.pairwise([begin, *cuts.tolist(), end]))
 
 
-def _hold_sums(host: Host, partial: Partial, ticket: int) -> Partial:
-    """Keep an answer's sums on the host. Return the answer with only a bound on their magnitude."""
-    host.held[ticket] = partial.nodes
+def _hold_sums(worker: ClientWorker, partial: Partial, ticket: int) -> Partial:
+    """Keep an answer's sums on the worker. Return the answer with only a bound on their magnitude."""
+    worker.held[ticket] = partial.nodes
     extremes = [extreme for parts in partial.nodes.values() for part in parts for extreme in part.aminmax()]
     return replace(partial, nodes={}, bound=torch.stack(extremes).abs().sum().item())
 
@@ -325,7 +331,7 @@ def on_device(value: Any, device: torch.device) -> Any:
 
 
 class _Sums:
-    """Collects the results of a host's blocks."""
+    """Collects the results of a worker's blocks."""
 
     def __init__(self, exchange: Exchange) -> None:
         plan = exchange.plan
@@ -363,7 +369,7 @@ class _Sums:
         return result.parts
 
     def partial(self, keeps: bool) -> Partial:
-        """Return the host's answer; ``keeps`` if its clients keep rows."""
+        """Return the worker's answer; ``keeps`` if its clients keep rows."""
         partial = self._partial
         partial.nodes = self._tree.nodes
         partial.keeps = keeps
@@ -410,7 +416,7 @@ def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
     """Identify the client that failed by running each alone; name all of them if only the stack fails."""
     who = f"clients {cohort.ids_C[0]}..{cohort.ids_C[-1]} (when vectorised together; none of them alone)"
     for c, i in enumerate(cohort.ids_C):
-        alone = Cohort(cohort.host, cohort.plan, cohort.begin + c, cohort.begin + c + 1, measure=True)
+        alone = Cohort(cohort.worker, cohort.plan, cohort.begin + c, cohort.begin + c + 1, measure=True)
         try:
             shared = tuple(_row(value, c, len(cohort)) for value in exchange.shared)
             run_block(alone, replace(exchange, shared=shared, sums=False))

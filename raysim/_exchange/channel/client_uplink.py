@@ -139,7 +139,7 @@ def warn_of_untouched(transforms: tuple[Transform, ...], what: str) -> None:
 
 def _copy_if_shared(cohort: Cohort, rows_CP: Tensor, others: tuple[Any, ...]) -> Tensor:
     """Rows that may be overwritten: a copy if they share memory with rows that clients keep or with other values."""
-    kept = [*cohort.host.rows.tensors.values(), *cohort.state.handed_out()]
+    kept = [*cohort.worker.rows.tensors.values(), *cohort.state.handed_out()]
     kept += [v.rows_GP if isinstance(v, Table) else v for v in others if isinstance(v, (Table, Tensor))]
     shared = rows_CP.untyped_storage().data_ptr() in {t.untyped_storage().data_ptr() for t in kept}
     return rows_CP.clone() if shared or rows_CP.stride(0) == 0 else rows_CP

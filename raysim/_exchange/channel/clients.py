@@ -67,8 +67,8 @@ from raysim._exchange.channel.encoding import FLOAT
 from raysim._exchange.channel.exchange import (
     ROWS_LIMIT,
     Exchange,
-    Fleet,
     Partial,
+    WorkerGroup,
     ask,
     require_gatherable,
     sums_itself,
@@ -94,7 +94,7 @@ class Clients(Ledger):
     """This round's cohort, as a rule's ``round`` receives it.
 
     Args:
-        fleet: the workers.
+        worker_group: the workers.
         plan: cohort, blocks and weights (number of examples).
         P: number of parameters, to refuse in advance rows that would not fit in memory.
         total: number of clients in the experiment; None if all are in the cohort.
@@ -115,9 +115,11 @@ class Clients(Ledger):
         model: the initial module, its function and the layout of its rows, from which ``module`` makes copies.
     """
 
+    fleet = old_names.Attribute("worker_group")
+
     def __init__(
         self,
-        fleet: Fleet,
+        worker_group: WorkerGroup,
         plan: RoundPlan,
         P: int,
         total: int | None = None,
@@ -129,7 +131,7 @@ class Clients(Ledger):
         late: tuple[np.ndarray, np.ndarray] | None = None,
     ) -> None:
         super().__init__(plan.weight_C, recording)
-        self.fleet = fleet
+        self.worker_group = worker_group
         self.plan = plan
         self._P = P
         self._channel = channel
@@ -165,7 +167,7 @@ class Clients(Ledger):
     def exchange(
         self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
     ) -> list[Partial]:
-        """Send a request to the cohort, and count what it costs. ``answer.run_block`` is the clients' half.
+        """Send a request to the cohort, and count what it costs. ``reply.run_block`` is the clients' half.
 
         Args:
             exchange: the rule's client function and its values, as the server has them.
@@ -178,50 +180,50 @@ class Clients(Ledger):
         sends = sends and exchange.reduce != "none"
         before = self.received
         request = self.asked(exchange, compressor, sends)  # download the values, announce the transforms
-        answer = ask(self.fleet, request)  # hosts run their blocks, and their sums are added
+        reply = ask(self.worker_group, request)  # workers run their blocks, and their sums are added
         if self._channel.kinds:
-            self.sent_models |= any(is_model(part, self._P) for part in answer.parts)
+            self.sent_models |= any(is_model(part, self._P) for part in reply.parts)
         if self.statistics:
-            self.statistics.take_out(answer)
+            self.statistics.take_out(reply)
         if exchange.measure or (exchange.reduce != "none" and not sends):
             self.looks.append((exchange.function, exchange.measure))
         if not exchange.measure:
             self._exchanges += 1
-            work = self._check_work(exchange, answer)
-            self._continue_reports(answer)
-            self.count([answer], sends and not self._on_ring)  # reports, work, and bits to the server
+            work = self._check_work(exchange, reply)
+            self._continue_reports(reply)
+            self.count([reply], sends and not self._on_ring)  # reports, work, and bits to the server
             sent: float | np.ndarray | Collective | None = None
-            self._uplink.count(answer, sends)
+            self._uplink.count(reply, sends)
             if sends and self._on_ring:
-                sent = self._count_on_ring(self._collective(answer, request))
-                self._round_sums(answer, request)
+                sent = self._count_on_ring(self._collective(reply, request))
+                self._round_sums(reply, request)
             elif sends:
-                sent = sent_bits(answer)
+                sent = sent_bits(reply)
             if self.clock:
                 self.clock.exchange(
-                    self.received - before, work, sent, self._training_counts(answer), exchange.wait
+                    self.received - before, work, sent, self._training_counts(reply), exchange.wait
                 )
-        return [answer]
+        return [reply]
 
-    def _check_work(self, exchange: Exchange, answer: Partial) -> Work:
+    def _check_work(self, exchange: Exchange, reply: Partial) -> Work:
         """Return the work for the clock, and warn of work and traffic that are not counted."""
         if self.round.bit_count() <= 1:  # ever more rarely, since small rounds take only microseconds
             warn_of_free_tensors(exchange, self._downlink.values_sent, self._P)
         asynchronous = self.plan.tasks.version_C is not None
         return timed_work(
-            answer, asynchronous or self.clock is not None, asynchronous or self.late is not None
+            reply, asynchronous or self.clock is not None, asynchronous or self.late is not None
         )
 
-    def _continue_reports(self, answer: Partial) -> None:
+    def _continue_reports(self, reply: Partial) -> None:
         """Make the reports of some of a round's steps cover the earlier ones too."""
-        if answer.work.trained and STEPS in answer.reports and any(work.trained for work in self.works):
-            answer.reports[STEPS] = answer.reports[STEPS] + self.reports[STEPS]
+        if reply.work.trained and STEPS in reply.reports and any(work.trained for work in self.works):
+            reply.reports[STEPS] = reply.reports[STEPS] + self.reports[STEPS]
 
-    def _collective(self, answer: Partial, exchange: Exchange) -> Collective:
+    def _collective(self, reply: Partial, exchange: Exchange) -> Collective:
         """Return how rows travel without a server. Only dense rows can be added on their way."""
-        bits_C = np.broadcast_to(sent_bits(answer), self.number)
+        bits_C = np.broadcast_to(sent_bits(reply), self.number)
         encoded = self._message_encoding(exchange)
-        plain = (bits_C == FLOAT * answer.width).all()
+        plain = (bits_C == FLOAT * reply.width).all()
         quantised = encoded is not None and encoded.compressor.dense
         if exchange.reduce != "rows" and (plain or quantised):
             return all_reduce(float(bits_C.max()), self.number)
@@ -236,7 +238,7 @@ class Clients(Ledger):
                 return Encoded(stage.transform, NamedShapes(shapes, channel.names))
         return exchange.encoded
 
-    def _round_sums(self, answer: Partial, exchange: Exchange) -> None:
+    def _round_sums(self, reply: Partial, exchange: Exchange) -> None:
         """Round the sums of an all-reduce to the format in which they travel back."""
         encoded = self._message_encoding(exchange)
         if encoded is None or exchange.reduce == "rows" or not encoded.compressor.dense:
@@ -246,7 +248,7 @@ class Clients(Ledger):
             return
         own = encoded is exchange.encoded
         width = sum(shape.numel() for shape in encoded.shapes) if own else self._P
-        sums = [part for part in answer.parts if part.shape[-1] == width]  # others are sent as they are
+        sums = [part for part in reply.parts if part.shape[-1] == width]  # others are sent as they are
         key = self.key(f"sum {exchange.number}")
         round_again(
             sums, Encoded(compressor, encoded.shapes), key, (self.total, self._channel.seed), self.round
@@ -260,11 +262,11 @@ class Clients(Ledger):
         self._bits_mixed += bits
         return collective
 
-    def _training_counts(self, answer: Partial) -> tuple[np.ndarray, np.ndarray] | None:
+    def _training_counts(self, reply: Partial) -> tuple[np.ndarray, np.ndarray] | None:
         """Return the steps and examples that a training function drew, unless the round was planned by others."""
-        if self.late is not None or EXAMPLES not in answer.reports:
+        if self.late is not None or EXAMPLES not in reply.reports:
             return None
-        return answer.reports[STEPS], answer.reports[EXAMPLES]
+        return reply.reports[STEPS], reply.reports[EXAMPLES]
 
     def asked(self, exchange: Exchange, compressor: Compressor | None, sends: bool) -> Exchange:
         """Return the request that workers run: with the values as clients receive them, and the transforms of rows."""
@@ -304,7 +306,7 @@ class Clients(Ledger):
         plan = replace(exchange.plan, weight_C=weight_C.astype(np.float64))
         values = (exchange.function, squares, *shared)
         request = Exchange(honest_rows, values, plan, "mean", measure=True, number=self._exchanges)
-        return ask(self.fleet, request).parts
+        return ask(self.worker_group, request).parts
 
     # ---- what rules read and call ----------------------------------------------------------------------------
 
@@ -405,11 +407,11 @@ class Clients(Ledger):
         The values are passed as they are, and tensors in the result come back on the CPU. The function may run in an
         actor, and again on the CPU if the GPU has no room, so it must change nothing outside itself.
         """
-        fleet: Any = self.fleet
+        worker_group: Any = self.worker_group
         values = tuple(map(self._with_statistics, values))
-        if getattr(fleet, "has_gpu", False):
-            if answer := fleet.on_gpu(replace(self._progress), function, *values):
-                result, progress, counted = answer
+        if getattr(worker_group, "has_gpu", False):
+            if reply := worker_group.on_gpu(replace(self._progress), function, *values):
+                result, progress, counted = reply
                 self._progress.models = progress.models
                 for examples in counted:
                     self.server_computes(examples)
@@ -583,7 +585,9 @@ class Clients(Ledger):
         """
         key = self.key("aggregate")
         can_divide = trait(aggregator, "by_coordinate", inherited=False) and not self.kinds
-        if can_divide and getattr(self.fleet, "combines_rows", lambda _: False)(4 * self.number * self._P):
+        if can_divide and getattr(self.worker_group, "combines_rows", lambda _: False)(
+            4 * self.number * self._P
+        ):
             combine = functools.partial(aggregator.combine, key=key, before_P=torch.empty(0))
             request = Exchange(function, shared, self.plan, "rows", combine=combine)
             return self.exchange(request)[0].parts[0][0]
@@ -637,7 +641,7 @@ class Clients(Ledger):
         """
         mixing = self._build_mixing("mix", matrix_CC)
         names = [names] if isinstance(names, str) else names
-        lengths = [self._length(name, self.fleet.mix(name, mixing)) for name in names]
+        lengths = [self._length(name, self.worker_group.mix(name, mixing)) for name in names]
         self._count_edges(mixing, np.sum(lengths, 0) if bits_C is None else bits_C)
         for name in names:  # a mixture is no longer compressed
             self._bits_of.pop(name, None)
@@ -656,8 +660,8 @@ class Clients(Ledger):
             ConfigError: the rows of all clients take more than 4.3 GB, since each process gets them all.
         """
         mixing = self._build_mixing("neighbours", matrix_CC)
-        require_gatherable(self.number, self.fleet.fetch(name, mixing.ids_C[:1]).shape[1])
-        rows_CP = self.fleet.fetch(name, mixing.ids_C)
+        require_gatherable(self.number, self.worker_group.fetch(name, mixing.ids_C[:1]).shape[1])
+        rows_CP = self.worker_group.fetch(name, mixing.ids_C)
         self._count_edges(mixing, self._length(name, rows_CP.shape[1]))
         return SentRows(rows_CP, mixing=mixing)
 
@@ -710,7 +714,7 @@ class Clients(Ledger):
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
         """Rows ``name`` that these clients keep, [len(ids), P]. They are sent to the server."""
         self._check_kept("fetch")
-        rows_KP = self.fleet.fetch(name, ids)
+        rows_KP = self.worker_group.fetch(name, ids)
         if self._on_ring and self.clock:
             bits_C = np.isin(self.ids, ids) * float(FLOAT * rows_KP.shape[1])
             self.clock.exchange(0, Work(), self._count_on_ring(all_gather(bits_C, self.ids)))
@@ -826,7 +830,7 @@ class Clients(Ledger):
         if not self._rows_fit:
             warnings.warn(NO_COSINES, ResultWarning, stacklevel=2)
         reports = ask(
-            self.fleet, Exchange(compare_with_step, (step_P,), self.plan, "none", measure=True)
+            self.worker_group, Exchange(compare_with_step, (step_P,), self.plan, "none", measure=True)
         ).reports
         return {name: reports[name] for name in COMPARED}
 

@@ -1,6 +1,6 @@
-"""The messages of an exchange: the server's request, the hosts' answers, and their sum.
+"""The messages of an exchange: the server's request, the workers' answers, and their sum.
 
-``Clients.exchange`` is the server's half of an exchange, and ``answer.run_block`` the clients' half.
+``Clients.exchange`` is the server's half of an exchange, and ``reply.run_block`` the clients' half.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ class Stage:
 
 @dataclass(frozen=True)
 class Hold:
-    """Asks hosts to keep the sums of an exchange instead of sending them (see ``lazy_means.py``).
+    """Asks workers to keep the sums of an exchange instead of sending them (see ``lazy_means.py``).
 
     Args:
         ticket: the number by which they can be collected.
-        wanted: tickets of earlier sums that hosts must go on keeping.
+        wanted: tickets of earlier sums that workers must go on keeping.
     """
 
     ticket: int
@@ -69,7 +69,7 @@ class Exchange:
         function: the client function, called with each block's ``Cohort`` and the shared values; returns rows [C, P],
             or a tuple of such.
         shared: values for all clients.
-        plan: the cohort, or a host's part of it; its weights need not sum to 1.
+        plan: the cohort, or a worker's part of it; its weights need not sum to 1.
         reduce: how the rows are reduced.
         measure: do not change the rows that clients keep.
         statistics_S: running statistics of the global model, if clients send their changes apart from the rows that
@@ -77,19 +77,19 @@ class Exchange:
         number: exchanges that the rule has made in this round before, without measurements.
         name: under which transforms keep memories and draw random numbers (see ``message_names.py``).
         uplink: the transforms of the rows, in their order.
-        record: what hosts keep of the rows for ``Simulation.record`` (see ``message_recorder.py``).
+        record: what workers keep of the rows for ``Simulation.record`` (see ``message_recorder.py``).
         sums: the function may be given the clients' weights, and then returns the sum of its rows.
         wait: see ``Clients.mean``.
         group_N: each client's group, for a sum of each group (see ``add_sums``); None for one sum.
-        hold: hosts keep their sums; None to send them.
-        collect: the ticket of sums that hosts send instead of running the function. The plan must be theirs.
+        hold: workers keep their sums; None to send them.
+        collect: the ticket of sums that workers send instead of running the function. The plan must be theirs.
         kind: all clients compute with the network of this kind, or that of the ``SERVER``, and get the values as they
             are; None for each client's own (see ``by_client_kind.py``).
         encoded: see ``Clients.mean``.
         latest_S: see ``BlockStatistics``.
         repeat: how often clients have sent a message of this name in the round; each has other random numbers.
-        combine: for ``reduce="rows"``, turns any columns of all rows [C, K] into those of one row [K]. The fleet then
-            returns that row alone, [1, P]. Only for fleets whose ``combines_rows`` says so.
+        combine: for ``reduce="rows"``, turns any columns of all rows [C, K] into those of one row [K]. The worker group
+            then returns that row alone, [1, P]. Only for worker groups whose ``combines_rows`` says so.
     """
 
     function: Callable[..., Any]
@@ -133,7 +133,7 @@ class Exchange:
 
 @dataclass
 class Partial:
-    """One host's answer to an exchange.
+    """One worker's answer to an exchange.
 
     Args:
         nodes: sums over its blocks, as nodes of the tree.
@@ -163,7 +163,7 @@ class Partial:
 
     @property
     def parts(self) -> tuple[Tensor, ...]:
-        """The sums or rows of a result that covers the whole cohort (see ``join_answers``)."""
+        """The sums or rows of a result that covers the whole cohort (see ``join_replies``)."""
         return self.rows[0] if self.rows else next(iter(self.nodes.values()), ())
 
 
@@ -188,8 +188,8 @@ def add_sums(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool 
 class Tree:
     """Adds sums of blocks over a fixed binary tree, so that the bits depend only on the number of blocks.
 
-    Each host adds the siblings that it has, and sends the remaining nodes. They may arrive in any order. While it
-    trains the last of 2^k blocks, a host holds k sums.
+    Each worker adds the siblings that it has, and sends the remaining nodes. They may arrive in any order. While it
+    trains the last of 2^k blocks, a worker holds k sums.
     """
 
     def __init__(self, leaves: int) -> None:
@@ -208,7 +208,7 @@ class Tree:
                 own, more = (value, other) if sibling in self._borrowed else (other, value)
                 value, borrowed = add_sums(own, more, not (borrowed and sibling in self._borrowed)), False
             elif index & 1 or (index + 1) << level < self.leaves:
-                break  # the sibling is on another host, or has not arrived yet
+                break  # the sibling is on another worker, or has not arrived yet
             level, index = level + 1, index >> 1
         self.nodes[level, index] = value
         if borrowed:
@@ -237,13 +237,13 @@ def sums_sent(blocks: int, senders: int) -> int:
     return sums
 
 
-def ask(fleet: Fleet, exchange: Exchange) -> Partial:
+def ask(worker_group: WorkerGroup, exchange: Exchange) -> Partial:
     """Return the answer of the whole cohort to a request. Nothing is counted."""
-    return join_answers(fleet.exchange(exchange), exchange.plan.blocks)
+    return join_replies(worker_group.exchange(exchange), exchange.plan.blocks)
 
 
-def join_answers(partials: list[Partial], blocks: int) -> Partial:
-    """Join the hosts' answers for a cohort of so many blocks into one, on the CPU."""
+def join_replies(partials: list[Partial], blocks: int) -> Partial:
+    """Join the workers' answers for a cohort of so many blocks into one, on the CPU."""
     first, tree = partials[0], Tree(blocks)
     for partial in partials:
         for node, value in partial.nodes.items():
@@ -272,8 +272,8 @@ def joined_reports(parts: list[dict[str, np.ndarray]]) -> dict[str, np.ndarray]:
 
 
 def summed(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:
-    """The sum over all hosts. raysim uses ``join_answers``; this is for rules that call ``Clients.exchange``."""
-    return join_answers(partials, blocks).parts
+    """The sum over all workers. raysim uses ``join_replies``; this is for rules that call ``Clients.exchange``."""
+    return join_replies(partials, blocks).parts
 
 
 def concat_rows(partials: list[Partial]) -> tuple[Tensor, ...]:
@@ -293,11 +293,11 @@ def require_gatherable(clients: int, width: int) -> None:
         )
 
 
-class Fleet(Protocol):
-    """Hosts, in this process or in Ray actors."""
+class WorkerGroup(Protocol):
+    """Workers, in this process or in Ray actors."""
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
-        """Run a client function on every host's part of the cohort; partials in the order of the plan."""
+        """Run a client function on every worker's part of the cohort; partials in the order of the plan."""
         ...
 
     def mix(self, name: str, mixing: Mixing) -> int:

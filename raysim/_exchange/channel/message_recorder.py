@@ -27,7 +27,7 @@ def record(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> Non
             rows_CP = cohort.trained(part)
             if last := over_senders(exchange):
                 rows_CP = last.in_parameters(rows_CP.clone(), cohort.trained_shapes)
-            cohort.host.sent.add(cohort.round, tasks_of(cohort), rows_CP, exchange.record == "rows")
+            cohort.worker.sent.add(cohort.round, tasks_of(cohort), rows_CP, exchange.record == "rows")
             return
 
 
@@ -38,7 +38,7 @@ def recorded_sum(cohort: Cohort, exchange: Exchange, weight_C: Tensor) -> Tensor
     twice, once in a measurement, which changes nothing that clients keep.
     """
     end = cohort.begin + len(cohort)
-    again = Cohort(cohort.host, cohort.plan, cohort.begin, end, measure=True, exchange=exchange.number)
+    again = Cohort(cohort.worker, cohort.plan, cohort.begin, end, measure=True, exchange=exchange.number)
     summed = lambda: exchange.function(again, *exchange.shared, weight_C=weight_C)
     with global_generators.restored():  # every call draws the same numbers
         total = summed() if _may_sum_without_rows(again, exchange) else None
@@ -55,15 +55,15 @@ def recorded_sum(cohort: Cohort, exchange: Exchange, weight_C: Tensor) -> Tensor
 def _may_sum_without_rows(cohort: Cohort, exchange: Exchange) -> bool:
     if (cohort.steps_C == 1).all():
         return True
-    if cohort.host.form_name != "fused":
+    if cohort.worker.backend_name != "fused":
         return False
     is_unknown = global_generators.has_own_code(exchange.function)  # it may train with other steps
-    return is_unknown or cohort.host.form.factors(cohort.batches(0, len(cohort)), cohort.step)
+    return is_unknown or cohort.worker.backend.factors(cohort.batches(0, len(cohort)), cohort.step)
 
 
 def compare_with_step(cohort: Cohort, step_P: Tensor) -> None:
     """Client function: report the norm of what each client sent, and its cosine with the server's step."""
-    comparisons = cohort.host.sent.norms_and_cosines(cohort.round, tasks_of(cohort), cohort.trained(step_P))
+    comparisons = cohort.worker.sent.norms_and_cosines(cohort.round, tasks_of(cohort), cohort.trained(step_P))
     for name, value_C in zip(COMPARED, comparisons, strict=True):
         cohort.report(name, torch.tensor(value_C, dtype=torch.float64))
 

@@ -13,7 +13,7 @@ from typing import Any
 from torch import Tensor
 
 from raysim._clients.cohort import Cohort
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._exchange.channel.exchange import Exchange, sums_itself
 
 _SETTINGS = ("lr", "round", "P", "total", "device")
@@ -48,9 +48,9 @@ def _returns_update(code: CodeType, position: int) -> bool:
     return steps[-1].opname == "RETURN_VALUE" and min(depths[1:-2], default=0) >= 2
 
 
-def may_sum(exchange: Exchange, host: Host) -> bool:
-    """Return whether a host may leave the sum to the client function. That rounds differently."""
-    return exchange.sums and (host.network.facts.sums_updates or not is_plain_update(exchange.function))
+def may_sum(exchange: Exchange, worker: ClientWorker) -> bool:
+    """Return whether a worker may leave the sum to the client function. That rounds differently."""
+    return exchange.sums and (worker.network.facts.sums_updates or not is_plain_update(exchange.function))
 
 
 def with_weights(exchange: Exchange) -> Exchange:

@@ -30,7 +30,7 @@ class Ledger:
 
     Args:
         weight_C: each client's weight in metrics: its number of examples.
-        recording: whether hosts keep what each client sends (see ``message_recorder.py``).
+        recording: whether workers keep what each client sends (see ``message_recorder.py``).
 
     Attributes:
         reports: by name, [C]. Of several with one name, that of the client function, or else of the last transform.
@@ -173,8 +173,8 @@ class Ledger:
         return means | self.notes
 
 
-def sent_bits(answer: Partial) -> float | np.ndarray:
+def sent_bits(reply: Partial) -> float | np.ndarray:
     """Bits that each client sends in the whole cohort's answer, [C], or one number for all."""
-    if answer.bits_C is None and answer.width_C is not None:
-        return FLOAT * answer.width_C.astype(float)
-    return float(FLOAT * answer.width) if answer.bits_C is None else answer.bits_C
+    if reply.bits_C is None and reply.width_C is not None:
+        return FLOAT * reply.width_C.astype(float)
+    return float(FLOAT * reply.width) if reply.bits_C is None else reply.bits_C

@@ -13,7 +13,7 @@ from raysim._core.common.nested_tensors import map_leaves
 
 
 class LentValues:
-    """The shared values of one exchange on one host. A tensor is copied again only after a block has changed it."""
+    """The shared values of one exchange on one worker. A tensor is copied again only after a block has changed it."""
 
     def __init__(self, shared: tuple[Any, ...]) -> None:
         self._shared = shared

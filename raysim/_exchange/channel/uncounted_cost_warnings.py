@@ -36,20 +36,20 @@ NOT_SKIPPED = (
 DEEPEST = 4
 
 
-def timed_work(answer: Partial, timed: bool, planned: bool) -> Work:
+def timed_work(reply: Partial, timed: bool, planned: bool) -> Work:
     """Return an answer's work for the clock, and take counted passes and skipped work out of its reports.
 
     Args:
-        answer: of the whole cohort.
+        reply: of the whole cohort.
         timed: whether the run simulates time.
         planned: whether the clients' times were fixed before they trained.
     """
-    work, factor_C = answer.work, answer.reports.pop(PASSES, None)
-    if SKIPPED[0] in answer.reports:
-        skipped_4C = np.nan_to_num(np.stack([answer.reports.pop(name) for name in SKIPPED]))
-        answer.work = replace(work, skipped_4C=skipped_4C)
+    work, factor_C = reply.work, reply.reports.pop(PASSES, None)
+    if SKIPPED[0] in reply.reports:
+        skipped_4C = np.nan_to_num(np.stack([reply.reports.pop(name) for name in SKIPPED]))
+        reply.work = replace(work, skipped_4C=skipped_4C)
         if not planned:
-            work = answer.work
+            work = reply.work
         elif skipped_4C.any():
             warnings.warn(NOT_SKIPPED, ResultWarning, stacklevel=2)
     if timed and work.uncounted:

@@ -173,7 +173,7 @@ class RoundClock:
         self._computed_C = self._computed_C + computing_C
         self._take("computes", computing_C)
         if sent is not None:
-            self._answer(sent, computing_C, wait)
+            self._reply(sent, computing_C, wait)
         for other in self._others:
             other.exchange(received, work, sent, drawn, wait)
 
@@ -206,7 +206,7 @@ class RoundClock:
                 wait_C = self._wait(bits, self.times.down_N, self.times.devices.server_down)
                 self._take("receives", wait_C + self.times.download_seconds(self.ids_C, bits))
 
-    def _answer(self, sent: float | np.ndarray | Collective, computing_C: np.ndarray, wait: bool) -> None:
+    def _reply(self, sent: float | np.ndarray | Collective, computing_C: np.ndarray, wait: bool) -> None:
         """Clients send what they have just computed, in so many seconds."""
         done_C, busy_C, overlap = self.ready_C, self._busy_C, self.times.devices.overlap
         if overlap or self._link_C is not None:

@@ -43,13 +43,13 @@ def moments(cohort: Cohort, x_P: Tensor, layer: str) -> Tensor:
         x_P: the whole model.
         layer: the layer whose inputs are measured.
     """
-    network, examples = cohort.host.network, cohort.host.examples
+    network, examples = cohort.worker.network, cohort.worker.examples
     # The stored shards have each example once, also where clients share the training set.
     batch = whole(examples, cohort.ids_C, Shards(examples.shards.start_N))
     there_CB = torch.ones(batch.x_CB.shape[:2], dtype=torch.bool, device=batch.x_CB.device)
     if batch.weight_CB is not None:
         there_CB = batch.weight_CB > 0
-    seen, stacks = [], cohort.host.stacks
+    seen, stacks = [], cohort.worker.stacks
     for x_n in batch.x_CB[there_CB].split(CHUNK):
 
         def batch_moments(a: int, b: int, x_n: Tensor = x_n) -> Tensor:

@@ -72,7 +72,7 @@ def _lack_statistics(cohort: Cohort, x: Tensor, rule: Rule, server: Server) -> b
     """Return whether models from the server's state have trained weights, but no trained running statistics."""
     if not server.state.rule or trait(rule, "several_models") or cohort.state.holds(x):
         return False
-    initial_P = cohort.layout.shared(cohort.host.network.initial().to(x.device))
+    initial_P = cohort.layout.shared(cohort.worker.network.initial().to(x.device))
     last = slice(-cohort.statistics, None)
     unmoved_C = (x[..., last] == initial_P[last]).all(-1) | (x[..., last] == 0).all(-1)
     trained_C = (x != initial_P).any(-1)
@@ -106,7 +106,7 @@ def scores(
         ways: how each client predicts, if the rule says so.
     """
     x_CP = x.expand(len(cohort), -1) if x.dim() == 1 else x
-    shards = cohort.host.examples.shards if part is None else cohort.held_out(part)
+    shards = cohort.worker.examples.shards if part is None else cohort.held_out(part)
     size_C = torch.from_numpy(shards.sizes_N[cohort.ids_C])
     sequences = cohort.sequences() if part is None else None
     pieces: dict[str, list[Tensor]] = {}
@@ -114,7 +114,7 @@ def scores(
     while a < len(cohort):
         b = a + max(1, AT_ONCE // max(1, int(size_C[a:].max())))
         batch = whole(
-            cohort.host.examples, cohort.ids_C[a:b], shards, sequences and sequences.of(slice(a, b))
+            cohort.worker.examples, cohort.ids_C[a:b], shards, sequences and sequences.of(slice(a, b))
         )
         found = _batch_metrics(cohort, x_CP[a:b].contiguous(), batch, size_C[a:b], metrics, ways[a:b])
         for name, value_C in found.items():
@@ -131,7 +131,7 @@ def _batch_metrics(
     metrics: tuple[Metric, ...],
     ways: Sequence[Prediction],
 ) -> dict[str, Tensor]:
-    network, (C, B) = cohort.host.network, batch.y_CB.shape[:2]
+    network, (C, B) = cohort.worker.network, batch.y_CB.shape[:2]
 
     def judge(a: int, b: int) -> tuple[Tensor, Tensor | None, Tensor | None]:
         """Losses, hits and, for metrics, outputs on each client's examples a..b-1."""
@@ -143,7 +143,7 @@ def _batch_metrics(
 
     # With several clients, reduce the number of clients before that of examples:
     alone = len(cohort) == 1 and B > 0
-    parts = cohort.host.stacks.over("own models", 0, B, judge, unit="example") if alone else [judge(0, B)]
+    parts = cohort.worker.stacks.over("own models", 0, B, judge, unit="example") if alone else [judge(0, B)]
     loss_CB, hits_CB, out_CB = (_concat_batches(column) for column in zip(*parts, strict=True))
     assert loss_CB is not None
     there_CB = torch.arange(B) < size_C[:, None]
@@ -162,8 +162,8 @@ def _batch_metrics(
 
 def _outputs(cohort: Cohort, x_CP: Tensor, x_CB: Tensor, ways: Sequence[Prediction]) -> Tensor:
     if not ways:
-        return cohort.host.form.outputs(x_CP, x_CB)
-    network = cohort.host.network
+        return cohort.worker.backend.outputs(x_CP, x_CB)
+    network = cohort.worker.network
     outputs = []
     for x_P, x_B, prediction in zip(x_CP, x_CB, ways, strict=True):
         with prediction.attach(network.module):

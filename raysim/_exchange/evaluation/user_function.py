@@ -30,7 +30,7 @@ from raysim._exchange.rule import Rule
 
 
 def on_set(cohort: Cohort, function: OwnEvaluation, part: str, x_P: Tensor) -> None:
-    """Report ``server/part/metric`` of a whole model on a test set. The cohort's one client only lends its host."""
+    """Report ``server/part/metric`` of a whole model on a test set. The cohort's one client only lends its worker."""
     nobody: Any = None
     client = Client(nobody, cohort.round, 0, cohort.device)
     _report(cohort, "server", part, [_call(cohort, function, x_P, part, client)])
@@ -78,32 +78,34 @@ def _call(
     Raises:
         ClientError: the function failed.
     """
-    host = cohort.host
+    worker = cohort.worker
     owner = client.id - cohort.total if part == UNSEEN else client.id
-    draws = streams.key(host.seed, client.round, "evaluation", part, owner or 0)
+    draws = streams.key(worker.seed, client.round, "evaluation", part, owner or 0)
     has_state = function.takes_client and cohort.local.is_own and cohort.local.remembers
     why = ""
 
     def attempt(devices: DevicePair) -> Any:
         nonlocal why
-        model = separate_module(host.modules, x_P, devices.model)
+        model = separate_module(worker.modules, x_P, devices.model)
         if prediction is not None:
             prediction.attach(model)
         kept = (
-            states.load(cohort.state, c, host.device, devices.model) if has_state and c is not None else None
+            states.load(cohort.state, c, worker.device, devices.model)
+            if has_state and c is not None
+            else None
         )
         given = replace(client, device=devices.model, state=(kept or {}).get("client", {}))
         with (
             global_generators.seeded(draws),
             generator_seeding.seed_all(generator_seeding.found_in(function.code()), draws, "function"),
-            host.loaders.open_loader(part, owner, draws, devices.items) as loader,
+            worker.loaders.open_loader(part, owner, draws, devices.items) as loader,
             torch.enable_grad(),
         ):
             why = " (its loader is None, since there are no test data)" if loader is None else ""
             return function.bound()(model, loader, client=given, device=devices.model)
 
     try:
-        returned = host.evaluation_device.call(attempt)
+        returned = worker.evaluation_device.call(attempt)
     except Exception as error:
         if isinstance(error, ConfigError) or out_of_memory(error):
             raise

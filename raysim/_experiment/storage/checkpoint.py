@@ -2,7 +2,7 @@
 
 checkpoints/000050/manifest.json         round, totals, sizes and digests of the files, what the run began with
                    server.safetensors    the model and the rule's state
-                   rows-0.safetensors    what clients keep from round to round, a file for each host
+                   rows-0.safetensors    what clients keep from round to round, a file for each worker
                    rows.url              in place of these, only in a working folder: the URL that has them
 
 A folder without a manifest is not a checkpoint: the manifest is written last and deleted first. On a disk the files are
@@ -137,7 +137,7 @@ def save(
         place: the run's folder as the user named it, if ``root`` is a working folder.
         require_owner: called before the checkpoint gets its name; raises if another process owns the folder.
         keep: number of checkpoints that remain.
-        uploaded: the clients' rows, if their hosts have written them behind a URL; ``save_rows`` is then not called.
+        uploaded: the clients' rows, if their workers have written them behind a URL; ``save_rows`` is then not called.
 
     Raises:
         CheckpointError: the disk refused. Earlier checkpoints are intact.
@@ -494,7 +494,7 @@ def _complete_manifest(root: file_io.Folder, name: str) -> dict[str, Any]:
 
 
 def rows_packed(store: RowStore) -> bytes:
-    """Return all rows of a host as the content of a file; b"" if it has none."""
+    """Return all rows of a worker as the content of a file; b"" if it has none."""
     content = io.BytesIO()
     if len(store.ids_with_rows()):
         row_files.write(store, content)
@@ -502,7 +502,7 @@ def rows_packed(store: RowStore) -> bytes:
 
 
 def save_rows(store: RowStore, file: Path) -> int:
-    """Write all rows of a host into a file, and return the number of files written: 0 if it has no rows."""
+    """Write all rows of a worker into a file, and return the number of files written: 0 if it has no rows."""
     if not len(store.ids_with_rows()):
         return 0
     with open(file, "wb") as content:
@@ -511,10 +511,10 @@ def save_rows(store: RowStore, file: Path) -> int:
 
 
 def load_rows(store: RowStore, files: Iterable[Path | bytes | memoryview], clients: int) -> np.ndarray:
-    """Replace a host's rows by those of a checkpoint, and return the ids of their clients.
+    """Replace a worker's rows by those of a checkpoint, and return the ids of their clients.
 
     Args:
-        store: of the host.
+        store: of the worker.
         files: of the checkpoint, or their contents.
         clients: number of clients in the run.
 

@@ -1,6 +1,6 @@
 """Reads the experiment of a stored run, and refuses one that differs from what the run began with.
 
-The placement, the name, the loggers and the frequency of checkpoints may change. So may the execution form and the
+The placement, the name, the loggers and the frequency of checkpoints may change. So may the backend and the
 block once a checkpoint records them, and the rounds and stop rules if the user asks for that.
 """
 
@@ -51,9 +51,9 @@ def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
     began = read_beginning(place)
     if began is None:
         if stored is not None:
-            _require_same_origin(place, origin.as_plain_data(stored), wanted, form=True, digested=False)
+            _require_same_origin(place, origin.as_plain_data(stored), wanted, backend=True, digested=False)
         return wanted
-    _require_same_origin(place, began.origin["experiment"], wanted, form=began.form)
+    _require_same_origin(place, began.origin["experiment"], wanted, backend=began.backend)
     if simulation is None:
         return _with_last_end(place, began, wanted)
     reached = checkpoint.last_round(place) or 0
@@ -140,7 +140,7 @@ def require_unchanged(place: Path | str, simulation: Simulation, *, end: bool = 
     """
     began = read_beginning(place)
     if began is not None:
-        _require_same_origin(place, began.origin["experiment"], simulation, form=began.form)
+        _require_same_origin(place, began.origin["experiment"], simulation, backend=began.backend)
         if end:
             _with_last_end(place, began, simulation)
 
@@ -152,12 +152,12 @@ class Beginning:
     Args:
         origin: what the run began with.
         ends: rounds and stop rules that it began with and was resumed with, the last ones first.
-        form: whether the execution form must stay, as there is no checkpoint that records it.
+        backend: whether the backend must stay, as there is no checkpoint that records it.
     """
 
     origin: Origin
     ends: list[tuple[int, list[dict[str, Any]] | None]]
-    form: bool
+    backend: bool
 
 
 def read_beginning(place: Path | str) -> Beginning | None:
@@ -194,10 +194,10 @@ def _with_last_end(place: Path | str, began: Beginning, stored: Simulation) -> S
 
 
 def _require_same_origin(
-    place: Path | str, then: dict[str, Any], simulation: Simulation, *, form: bool, digested: bool = True
+    place: Path | str, then: dict[str, Any], simulation: Simulation, *, backend: bool, digested: bool = True
 ) -> None:
-    """Raise ConfigError with the first field that differs, and both values; ``form`` as in ``Beginning``."""
-    ignore = Effect.END if form else Effect.END | Effect.ROUNDING
+    """Raise ConfigError with the first field that differs, and both values; ``backend`` as in ``Beginning``."""
+    ignore = Effect.END if backend else Effect.END | Effect.ROUNDING
     if changes := ManifestRecord(then, digested=digested).differences(simulation, NO_NUMBER | ignore):
         part = field_of(changes[0].path)
         other = "other" if part.endswith("s") and part != "loss" else "another"

@@ -8,7 +8,7 @@ from typing import Any, cast
 from raysim._exchange.rule import Rule
 from raysim._experiment import config
 
-EARLIER_RULES = (
+LEGACY_RULES = (
     ("study.tune=null",),
     (
         "study.tune=null",

@@ -265,7 +265,7 @@ def complete_cells(plan: StudyPlan, labels: Sequence[str]) -> dict[str, Cell]:
             cells[cell.label] = _complete_cell(plan, cell, compared)
     if plan.stored is not None:
         runs = [run for cell in cells.values() for run in cell.list_runs(plan.seeds)]
-        run_folders.warn_of_earlier(plan.stored, runs)
+        run_folders.warn_of_legacy_runs(plan.stored, runs)
     return cells
 
 
@@ -350,7 +350,9 @@ def _plan_as_begun(
         earlier = studies.untuned_variants(stored, written, variants, settings.seeds or 1)
         faults += itertools.chain.from_iterable(earlier.values())
     else:
-        earlier = tuning.begun_earlier(run_folders.inside(stored, run_folders.TUNING), list(variants))
+        earlier = tuning.begun_by_legacy_release(
+            run_folders.inside(stored, run_folders.TUNING), list(variants)
+        )
         for label in earlier:
             faults += studies.faults_of_tuned(written[label], variants[label], settings.target)
     plan = _build_plan(settings, tuning, variants | {label: written[label] for label in earlier}, earlier)

@@ -93,7 +93,7 @@ def state(place: Path | str) -> str:
     return "running, but its process has died" if status == "running" and gone(place) else status
 
 
-def require_room(root: Path | str, places: list[Path | str]) -> None:
+def require_capacity(root: Path | str, places: list[Path | str]) -> None:
     """Refuse a study's folder with other files in the folders of its runs, before the first run starts."""
     if file_io.is_url(root):
         return
@@ -184,7 +184,7 @@ def _reuse_run(simulation: Simulation, place: Path | str) -> pd.DataFrame:
     return metrics_table(reading.read_metrics(place), is_personal(simulation))
 
 
-def warn_of_earlier(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> None:
+def warn_of_legacy_runs(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> None:
     """Warn if an earlier release finished runs of a study, and measured or stopped them wrongly."""
     runs = [(_format_of(inside(root, name)), simulation) for _, name, simulation in experiments]
     warn_of_reused(f"The study in {root}", (sim for format, sim in runs if format and may_be_wrong(format)))

@@ -107,7 +107,7 @@ def _prepare_folder(plan: StudyPlan, root: Path | str | None, fresh: bool) -> No
     """Refuse what would end the study after its runs, and with ``fresh`` remove earlier ones."""
     places = [place for cell in plan.cells.values() for place in cell.places(root, plan.seeds)]
     if root is not None:
-        run_folders.require_room(root, places)
+        run_folders.require_capacity(root, places)
     has_work = fresh or not places or any(run_folders.state(each) not in run_folders.ENDED for each in places)
     _require_columns(plan, has_work)
     if fresh:

@@ -319,7 +319,7 @@ class Study:
         """Return raysim's study of all rules."""
         study = cls.from_yaml(built_in_studies.rules(), overrides, "rules", seeds)
         predecessors = []
-        for earlier in built_in_studies.EARLIER_RULES:
+        for earlier in built_in_studies.LEGACY_RULES:
             with contextlib.suppress(ConfigError):  # the overrides change the same fields
                 given = [each for each in overrides or [] if each not in earlier]
                 predecessor = cls.from_yaml(built_in_studies.rules(), [*earlier, *given], "rules", seeds)

@@ -164,13 +164,13 @@ class Cells:
         rows = {"mean rank": {variant: f"{statistics.fmean(each):.1f}" for variant, each in ranks.items()}}
         if self.seeds > 1 and self.is_tested:
             rivals = [variant for variant in self.grid.variants if variant != self.baseline]
-            rows["/".join(get_args(Answer))] = {variant: self._count_answers(variant) for variant in rivals}
+            rows["/".join(get_args(Answer))] = {variant: self._count_replies(variant) for variant in rivals}
             rows["overall"] = {
                 variant: self.tests.answer(variant, self.baseline, OVERALL) for variant in rivals
             }
         return rows
 
-    def _count_answers(self, variant: str) -> str:
+    def _count_replies(self, variant: str) -> str:
         counts = Counter(self.tests.answer(variant, self.baseline, each) for each in self.grid.conditions)
         return "/".join(str(counts[answer]) for answer in get_args(Answer))
 

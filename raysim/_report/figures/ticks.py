@@ -26,7 +26,7 @@ class Logarithmic(LogLocator):
     def tick_values(self, vmin: float, vmax: float) -> Any:
         """Return the ticks between two limits."""
         low, high = sorted(self.nonsingular(vmin, vmax))
-        return _first_with_room(self.axis, _logarithmic(low, high), low, high)
+        return _first_with_capacity(self.axis, _logarithmic(low, high), low, high)
 
 
 class Even(AutoLocator):
@@ -43,7 +43,7 @@ class Even(AutoLocator):
     def tick_values(self, vmin: float, vmax: float) -> Any:
         """Return the ticks between two limits."""
         low, high = sorted(self.nonsingular(vmin, vmax))
-        return _first_with_room(self.axis, _even(low, high, self._whole), low, high)
+        return _first_with_capacity(self.axis, _even(low, high, self._whole), low, high)
 
 
 def _even(low: float, high: float, whole: bool = False) -> Iterator[np.ndarray]:
@@ -61,7 +61,7 @@ def _logarithmic(low: float, high: float) -> Iterator[np.ndarray]:
         yield from (10.0 ** exponents[exponents % stride == rest] for rest in range(min(stride, 2)))
 
 
-def _first_with_room(axis: Any, choices: Iterable[np.ndarray], low: float, high: float) -> np.ndarray:
+def _first_with_capacity(axis: Any, choices: Iterable[np.ndarray], low: float, high: float) -> np.ndarray:
     """Return the first choice of two ticks or more whose labels stay apart on the axis, or else the last one."""
     box, across = axis.axes.bbox, axis.axis_name == "x"
     size = rcParams["xtick.labelsize" if across else "ytick.labelsize"]

@@ -22,7 +22,7 @@ from torch.profiler import ProfilerActivity, profile
 from raysim._actors.cluster import placement_groups
 from raysim._clients.hardware.hardware_fingerprint import kernels
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._core.gpu_arithmetic import Arithmetic, gpu_arithmetic
 from raysim._core.machine.cores import cores
 from raysim._core.placement import Placement
@@ -91,7 +91,7 @@ def rate(w: Workload, form: str = "auto", actors: int = 0) -> Row:
     rounds = [b - a for a, b in zip(marks[WARM:-1], marks[WARM + 1 :], strict=True)]
     return {
         "updates_per_s": w.cohort / statistics.median(rounds),
-        "form": outcome.form,
+        "form": outcome.backend,
         "block": outcome.block,
     }
 
@@ -106,7 +106,7 @@ def run(w: Workload, watch: Callable[[Event], object], form: str = "auto", actor
     sim = simulation(replace(w, rounds=100_000), actors, form, None, 0).replaced(placement=place)
     if actors:
         placement_groups.connect(place)
-    return conduct(sim, log=EventLog(watch))
+    return drive_run(sim, log=EventLog(watch))
 
 
 def wait() -> None:

@@ -11,7 +11,7 @@ import torch
 
 from raysim._actors.cluster import placement_groups
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._report.events import Event, RoundDone
 from raysim._tools.bench import machine, paired_timing, pytorch_baseline
 from raysim._tools.bench.measuring import Stopwatch, memory
@@ -46,12 +46,12 @@ def measure(
     sim = sim.replaced(placement=replace(sim.placement, threads=threads))
     if actors:
         placement_groups.connect(sim.placement)
-    outcome = conduct(sim, log=EventLog(watch))
+    outcome = drive_run(sim, log=EventLog(watch))
     total = stopwatch.seconds()
     u0, s0 = marks[WARM - 1]
     u1, s1 = marks[-1]
     return {
-        "workload": name, "actors": actors, "threads": threads, "form": outcome.form, "block": outcome.block,
+        "workload": name, "actors": actors, "threads": threads, "form": outcome.backend, "block": outcome.block,
         "updates_per_s": (u1 - u0) / (s1 - s0), "round_ms": 1000 * (s1 - s0) / w.rounds,
         "peak_mb": max(megabytes), "startup_s": total - s1, "loss": outcome.rows[-1]["loss"],
     }  # fmt: skip

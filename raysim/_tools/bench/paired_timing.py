@@ -19,7 +19,7 @@ from raysim._clients.hardware.allocator import reusing_memory
 from raysim._clients.hardware.threads import threads
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.run_driver import conduct, coordinator_of
+from raysim._coordinator.run_driver import coordinator_of, drive_run
 from raysim._tools.bench.measuring import RoundTimer, reference_process, seconds_of
 from raysim._tools.bench.networks import NETWORKS
 from raysim._tools.bench.pytorch_baseline import ReferenceLoop
@@ -66,11 +66,11 @@ def _in_turn(workload: Callable[[], Workload], form: str, process: Executor) -> 
     begin_P = process.submit(_start, workload).result()
     timer = RoundTimer(lambda: process.submit(_round).result(), warm=WARM)
     sim = simulation(w, 0, form, None, WARM)
-    outcome = conduct(sim.replaced(placement=replace(sim.placement, threads=1)), log=EventLog(timer))
+    outcome = drive_run(sim.replaced(placement=replace(sim.placement, threads=1)), log=EventLog(timer))
     end_P = process.submit(_parameters).result()
     return {
         "by_hand_per_s": w.cohort / timer.reference_median(), "updates_per_s": w.cohort / timer.median(),
-        "ratio": timer.speedup(), "form": outcome.form, "block": outcome.block,
+        "ratio": timer.speedup(), "form": outcome.backend, "block": outcome.block,
         "by_hand_s": timer.reference_seconds[0], "raysim_s": timer.seconds,
         "difference": float(np.linalg.norm(outcome.server.x_P.numpy() - end_P) / np.linalg.norm(end_P - begin_P)),
     }  # fmt: skip

@@ -1,7 +1,7 @@
 """``python -m raysim.bench.server``: the server's step for a language model of 29 million parameters.
 
 It times Adam and Muon on one core and on all. With ``--copies`` it counts instead how many vectors of the model's size
-pass between host and GPU in a round; this needs a GPU, and uses a smaller model.
+pass between worker and GPU in a round; this needs a GPU, and uses a smaller model.
 """
 
 from __future__ import annotations
@@ -102,8 +102,8 @@ def copies(optimizer: Optimizer | None) -> tuple[float, float]:
     server = run.step()
     with _Copies() as counted:
         run.step(server)
-    run.fleet.close()
-    return counted.numbers["cuda"] / run.ready.P, counted.numbers["cpu"] / run.ready.P
+    run.worker_group.close()
+    return counted.numbers["cuda"] / run.prepared.P, counted.numbers["cpu"] / run.prepared.P
 
 
 def print_copies() -> None:

@@ -31,23 +31,23 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
     try:
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", UserWarning)
-            ready = prepare(simulation, try_rule=find_rule_obstacle)
+            prepared = prepare(simulation, try_rule=find_rule_obstacle)
             if here:
-                ready.require_step()
+                prepared.require_step()
     except (ConfigError, DataError) as error:
         return [Diagnosis("problem", "experiment", str(error))] if here else []
     texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
-    what, execution, advice = f"clients train with the backend {ready.form!r}", simulation.execution, ""
-    if ready.form == "fastest":
-        what = f"the run will time the backends {', '.join(ready.forms)}"
-    elif ready.form == "own":
+    what, execution, advice = f"clients train with the backend {prepared.backend!r}", simulation.execution, ""
+    if prepared.backend == "fastest":
+        what = f"the run will time the backends {', '.join(prepared.backends)}"
+    elif prepared.backend == "own":
         what += ": one after the other, by your own code"
-    elif ready.form == "private":
+    elif prepared.backend == "private":
         what += ": with clipped gradients of single examples, and noise"
-    elif ready.form != "fused" and ready.device == "cpu" and execution.precision != "bfloat16":
+    elif prepared.backend != "fused" and prepared.device == "cpu" and execution.precision != "bfloat16":
         local = simulation.local
         failed = any(each.category is LoopWarning for each in caught)
-        if reason := against_fused(ready.network, local, usual_batch(ready.shards, local)):
+        if reason := against_fused(prepared.network, local, usual_batch(prepared.shards, local)):
             what += f", not 'fused': {reason}"
         elif execution.form != "auto":
             advice = (
@@ -55,14 +55,14 @@ def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
             )
         elif not failed:
             what += ", not 'fused': a round is too short for loading compiled loops to pay"
-    found = _of_kinds(ready.kinds) if ready.kinds else Diagnosis("ok", "backend", what, advice)
+    found = _of_kinds(prepared.kinds) if prepared.kinds else Diagnosis("ok", "backend", what, advice)
     return [found, *(Diagnosis("warning", "experiment", text) for text in texts)]
 
 
 def _of_kinds(kinds: Kinds) -> Diagnosis:
     each = [
         f"{count_text(int(number), 'client')} with {kind.name} ({len(kind.columns_K):,} numbers, "
-        f"backend {checked.form!r})"
+        f"backend {checked.backend!r})"
         for kind, checked, number in zip(kinds, kinds.checked, kinds.clients_G, strict=True)
     ]
     return Diagnosis("ok", "backend", "; ".join(each))

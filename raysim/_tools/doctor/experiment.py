@@ -156,7 +156,7 @@ class Need:
 
 
 def need(simulation: Simulation) -> Need:
-    """Estimate the memory from the experiment's sizes and the largest block that any form takes."""
+    """Estimate the memory from the experiment's sizes and the largest block that any backend takes."""
     from raysim._clients.backends.block_size import shares_of, without_work
     from raysim._clients.execution import choose_execution
     from raysim._clients.hardware.memory_estimate import visitors
@@ -176,7 +176,7 @@ def need(simulation: Simulation) -> Need:
     own_model = sizes.model
     if isinstance(sim.model, ModelWithKinds):
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # the check of the form reports them
+            warnings.simplefilter("ignore")  # the check of the backend reports them
             kinds = prepare(sim.replaced(placement=Placement(device="cpu"))).kinds
         assert kinds is not None
         sizes = sizes.with_kinds(kinds)

@@ -77,13 +77,15 @@ def measure_on_actors(simulation: Simulation, actors: int) -> tuple[float, float
 
 
 def _measure_run(run: Coordinator) -> tuple[float, float]:
-    fleet: Any = run.fleet
+    worker_group: Any = run.worker_group
     try:
         run.begin()
         _, seconds = measured_rounds(run, 2, 1.0)
-        return seconds, max(map(private_bytes, fleet.pool.get([a.pid.remote() for a in fleet.actors])))
+        return seconds, max(
+            map(private_bytes, worker_group.pool.get([a.pid.remote() for a in worker_group.actors]))
+        )
     finally:
-        fleet.close()
+        worker_group.close()
 
 
 def busy_share(seconds: float = 2.0) -> float:

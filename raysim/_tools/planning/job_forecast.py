@@ -182,7 +182,7 @@ def predict_job(
         seconds = replay_stages(stages, hardware, start_s).seconds
         # A job sees only the work of its current stage, so one with short stages moves later.
         alone_s = WARM_UP if seconds / len(stages) > WORTH or len(stages) == len(parts) else PROVEN_SLOW
-        if seconds > max(alone_s, WARM_UP + WORTH) and (most := job.room.processes):
+        if seconds > max(alone_s, WARM_UP + WORTH) and (most := job.capacity.processes):
             hardware = replace(hardware, most=most)
             start_s += alone_s * (1 - 1 / most)
     if hardware.most:

@@ -34,13 +34,13 @@ from raysim._clients.round_plan import number_of_blocks
 from raysim._clients.rows.gossip_mixing import Mixing
 from raysim._clients.rows.personal_layers import whole_model
 from raysim._clients.work_counts import FORWARD
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.preparation.memory_sizes import ByteSizes
 from raysim._coordinator.prepare import Prepared
 from raysim._coordinator.restarts import repeat_attempt
 from raysim._coordinator.run_driver import coordinator_of
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
 from raysim._exchange.channel.exchange import Exchange, Partial
@@ -253,23 +253,23 @@ def calibrate(
         with threads(measured.placement.threads):
             tell("calibrating: rounds in this process")
             plain = coordinator_of(measured, found=state)
-            whole = plain.ready
+            whole = plain.prepared
             launches, flops = operations(whole.network, whole.setup.dataset)
             if (short := _shorten_rounds(whole, flops)) is not measured:
                 plain = coordinator_of(short, found=state)
-            assert isinstance(plain.fleet, LocalFleet)
-            fleet = _Meter(plain.fleet, clock)
-            run = Coordinator(plain.ready, fleet, plain.log)
+            assert isinstance(plain.worker_group, LocalWorkerGroup)
+            worker_group = _Meter(plain.worker_group, clock)
+            run = Coordinator(plain.prepared, worker_group, plain.log)
             run.begin()
-            number, round_s = measured_rounds(run, rounds, seconds, fleet.total.clear, clock)
-            each = Round(**{name: value / number for name, value in fleet.total.items()})
+            number, round_s = measured_rounds(run, rounds, seconds, worker_group.total.clear, clock)
+            each = Round(**{name: value / number for name, value in worker_group.total.items()})
             each = replace(each, coordinator_s=max(0.0, round_s - each.work_s))
-            found = _facts(simulation, run, fleet, each, calls)
+            found = _facts(simulation, run, worker_group, each, calls)
         if ray:
             tell("calibrating: rounds on client actors")
             found = replace(found, calls=_on_actors(short, state, found, actors, rounds, seconds))
         return replace(
-            _scale_to_full(found, run.ready, whole),
+            _scale_to_full(found, run.prepared, whole),
             operations=launches,
             flops=flops,
             step_bytes=whole.least_step,
@@ -279,34 +279,37 @@ def calibrate(
     return repeat_attempt(attempt)
 
 
-def _shorten_rounds(ready: Prepared, flops: int) -> Simulation:
+def _shorten_rounds(prepared: Prepared, flops: int) -> Simulation:
     """The experiment with rounds and evaluations of about ``FLOPS``; itself if they take less than twice that."""
-    short = ready.simulation
-    most = FLOPS[ready.device]
-    sizes_N = ready.shards.sizes_N
-    if not short.rule.waits and not short.rule.everyone and ready.cohort > COHORT:
+    short = prepared.simulation
+    most = FLOPS[prepared.device]
+    sizes_N = prepared.shards.sizes_N
+    if not short.rule.waits and not short.rule.everyone and prepared.cohort > COHORT:
         short = short.replaced(cohort=COHORT)
     factor = 3 * flops * short.cohort_size(len(sizes_N)) * float(short.local.work_of(sizes_N).mean()) / most
     if factor > 2 and not short.local.train:  # a function decides on its own work
         short = with_less_work(short, sizes_N, factor)
-    reads_tests = not ready.network.facts.uncalled and short.evaluation.function is None
-    if flops * _tests(ready) > 2 * most and reads_tests:
+    reads_tests = not prepared.network.facts.uncalled and short.evaluation.function is None
+    if flops * _tests(prepared) > 2 * most and reads_tests:
         fewer = FewerTests(short.data, max(BATCH, int(most / flops)))
         short = short.replaced(data=fewer, evaluation=replace(short.evaluation, test_sets=()))
-    if short is ready.simulation or short.local.is_own or short.local.privacy:
+    if short is prepared.simulation or short.local.is_own or short.local.privacy:
         return short
-    return short.replaced(execution=replace(short.execution, form=ready.form))  # "auto" depends on the work
+    return short.replaced(
+        execution=replace(short.execution, form=prepared.backend)
+    )  # "auto" depends on the work
 
 
-def _tests(ready: Prepared) -> int:
-    return sum(map(len, targets_by_set(ready.setup.dataset).values()))
+def _tests(prepared: Prepared) -> int:
+    return sum(map(len, targets_by_set(prepared.setup.dataset).values()))
 
 
-def _chunks(ready: Prepared) -> int:
-    if ready.simulation.evaluation.function is not None:  # one actor calls it
+def _chunks(prepared: Prepared) -> int:
+    if prepared.simulation.evaluation.function is not None:  # one actor calls it
         return 1
     return sum(
-        len(chunks(ready.setup.dataset, ready.shards, part)) for part in targets_by_set(ready.setup.dataset)
+        len(chunks(prepared.setup.dataset, prepared.shards, part))
+        for part in targets_by_set(prepared.setup.dataset)
     )
 
 
@@ -350,33 +353,33 @@ def _scale_to_full(found: Calibration, short: Prepared, whole: Prepared) -> Cali
     )
 
 
-def _steps(ready: Prepared) -> int:
-    return int(ready.simulation.local.steps_of(ready.shards.sizes_N).max(initial=0))
+def _steps(prepared: Prepared) -> int:
+    return int(prepared.simulation.local.steps_of(prepared.shards.sizes_N).max(initial=0))
 
 
-def _batch(ready: Prepared) -> int:
-    size = int(ready.shards.sizes_N.max())
-    return min(size, ready.simulation.local.examples_per_step or size)
+def _batch(prepared: Prepared) -> int:
+    size = int(prepared.shards.sizes_N.max())
+    return min(size, prepared.simulation.local.examples_per_step or size)
 
 
-def _examples(ready: Prepared) -> int:
-    return len(ready.setup.dataset.y_train)
+def _examples(prepared: Prepared) -> int:
+    return len(prepared.setup.dataset.y_train)
 
 
-class _Meter(LocalFleet):
+class _Meter(LocalWorkerGroup):
     """All clients in this process; adds up what exchanges take and what would travel between machines."""
 
     counts_traffic = True
 
-    def __init__(self, fleet: LocalFleet, clock: Clock) -> None:
-        self.host = fleet.host
-        self.setup = fleet.setup
+    def __init__(self, worker_group: LocalWorkerGroup, clock: Clock) -> None:
+        self.worker = worker_group.worker
+        self.setup = worker_group.setup
         self.clock = clock
         self.total: dict[str, float] = {}
         self._recent: deque[set[Hashable]] = deque(maxlen=RECENT)
 
     def _add(self, begin: float, **more: float) -> None:
-        if self.host.device.type == "cuda":
+        if self.worker.device.type == "cuda":
             torch.cuda.synchronize()
         for name, value in {"work_s": self.clock() - begin, "exchanges": 1, **more}.items():
             self.total[name] = self.total.get(name, 0.0) + value
@@ -392,7 +395,7 @@ class _Meter(LocalFleet):
         sent = _nbytes((exchange.function, exchange.values))
         sums = _nbytes(found.nodes)
         counted = self._count_gradients(exchange, found)
-        counted["held_bytes"] = _nbytes(self.host.held.get(exchange.hold.ticket)) if exchange.hold else 0
+        counted["held_bytes"] = _nbytes(self.worker.held.get(exchange.hold.ticket)) if exchange.hold else 0
         counted["repeated_bytes"] = self._count_repeated(exchange)
         self._add(begin, sent_bytes=sent, sum_bytes=sums, client_bytes=back, trained=number, **counted)
         return partials
@@ -464,7 +467,7 @@ def measured_rounds(
         clock: returns the time in seconds.
     """
     rule = run.simulation.rule
-    turn = 1 if rule.waits else math.ceil(run.ready.cohort / getattr(rule, "arrivals", 1))
+    turn = 1 if rule.waits else math.ceil(run.prepared.cohort / getattr(rule, "arrivals", 1))
     _advance(run, 1)
     warm()
     ahead = lambda: len(flight.rows) if (flight := run.server.state.flight) else 0
@@ -499,64 +502,64 @@ def _advance(run: Coordinator, rounds: int) -> None:
         )
 
 
-def _evaluate(run: Coordinator, fleet: _Meter, parts: list[str]) -> None:
+def _evaluate(run: Coordinator, worker_group: _Meter, parts: list[str]) -> None:
     """Measure the global model on the test sets, as the run would."""
     if run.simulation.evaluation.function is not None:
         run.evaluator.of_server(run.server)
-    elif not run.ready.network.facts.uncalled:
+    elif not run.prepared.network.facts.uncalled:
         for part in parts:
-            fleet.evaluate(whole_model(run.server), part)
+            worker_group.evaluate(whole_model(run.server), part)
     else:
         return
     run.evaluator.of_kinds(run.server)
 
 
-def _kept_bytes(host: Host) -> int:
+def _kept_bytes(worker: ClientWorker) -> int:
     """Bytes of the rows that a client keeps, on average over the kinds of client."""
     of = lambda rows: sum(kept[0].nbytes * (1 + rows.has_spare(name)) for name, kept in rows.tensors.items())
-    if host.kinds is None:
-        return of(host.rows)
-    each = [of(host.of_kind(g).rows) for g in range(len(host.kinds))]
-    return round(np.average(each, weights=host.kinds.clients_G))
+    if worker.kinds is None:
+        return of(worker.rows)
+    each = [of(worker.of_kind(g).rows) for g in range(len(worker.kinds))]
+    return round(np.average(each, weights=worker.kinds.clients_G))
 
 
 def _facts(
-    simulation: Simulation, run: Coordinator, fleet: _Meter, round: Round, calls: CallCosts
+    simulation: Simulation, run: Coordinator, worker_group: _Meter, round: Round, calls: CallCosts
 ) -> Calibration:
-    ready = run.ready
-    host = fleet.host
-    sizes_N = run.ready.shards.sizes_N
-    parts = list(targets_by_set(ready.setup.dataset))
-    data = host.examples
-    test = [array for part in parts for array in host.measured.of(part)]
-    work_N = ready.simulation.local.work_of(sizes_N)
+    prepared = run.prepared
+    worker = worker_group.worker
+    sizes_N = run.prepared.shards.sizes_N
+    parts = list(targets_by_set(prepared.setup.dataset))
+    data = worker.examples
+    test = [array for part in parts for array in worker.measured.of(part)]
+    work_N = prepared.simulation.local.work_of(sizes_N)
     return Calibration(
         experiment=provenance.experiment_text(simulation),
         processor=torch.cuda.get_device_name()
-        if host.device.type == "cuda"
+        if worker.device.type == "cuda"
         else hardware_fingerprint.processor(),
-        device=host.device.type,
+        device=worker.device.type,
         cores=cores(),
         clients=len(sizes_N),
-        cohort=ready.cohort,
-        parameters=ready.P,
-        row_floats=ready.row,
-        steps=_steps(ready),
+        cohort=prepared.cohort,
+        parameters=prepared.P,
+        row_floats=prepared.row,
+        steps=_steps(prepared),
         largest=float(work_N.max() / work_N.mean()),
         round=round,
-        evaluation_s=_typical_s(lambda: _evaluate(run, fleet, parts), fleet.clock),
-        chunks=max(1, _chunks(ready)),
+        evaluation_s=_typical_s(lambda: _evaluate(run, worker_group, parts), worker_group.clock),
+        chunks=max(1, _chunks(prepared)),
         calls=calls,
         memory=Stored(
             data_client=(data.x.nbytes + data.y.nbytes) / len(sizes_N),
             data=sum(array.nbytes for array in test),
-            row=_kept_bytes(host),
+            row=_kept_bytes(worker),
             server=_nbytes((run.server.x_P, dict(run.server.state))),
         ),
-        form=ready.form,
+        form=prepared.backend,
         threads=simulation.placement.threads or 1,
-        most=clients_at_once(ready.setup.dataset, ready.simulation.local, sizes_N, ready.device),
-        tests=_tests(ready),
+        most=clients_at_once(prepared.setup.dataset, prepared.simulation.local, sizes_N, prepared.device),
+        tests=_tests(prepared),
     )
 
 
@@ -581,23 +584,25 @@ def _on_actors(
     begin = time.perf_counter()
     run = coordinator_of(measured.replaced(placement=place), found=state)
     start_s = time.perf_counter() - begin
-    fleet: Any = run.fleet
+    worker_group: Any = run.worker_group
     try:
         run.begin()
         _, round_s = measured_rounds(run, rounds, seconds)
-        pids = lambda k: fleet.pool.get([actor.pid.remote() for actor in fleet.actors[:k]])
+        pids = lambda k: worker_group.pool.get([actor.pid.remote() for actor in worker_group.actors[:k]])
         one_s, all_s = (_typical_s(lambda k=k: pids(k)) for k in (1, number))
         process_bytes = float(np.mean([private_bytes(pid) for pid in pids(number)]))
         if found.device != "cuda":
-            keeping = fleet.pool.get([actor.call.remote("rows.ids_with_rows") for actor in fleet.actors])
+            keeping = worker_group.pool.get(
+                [actor.call.remote("rows.ids_with_rows") for actor in worker_group.actors]
+            )
             process_bytes = max(0.0, process_bytes - found.memory.row * sum(map(len, keeping)) / number)
     finally:
-        fleet.close()
+        worker_group.close()
     actor_s = max(0.0, all_s - one_s) / (number - 1) if number > 1 else one_s / 2
     calls = CallCosts(True, max(0.0, one_s - actor_s), actor_s, start_s, process_bytes=process_bytes)
     each = found.round
     together = found.in_exchange(measured, found.cohort)
-    blocks = number_of_blocks(together, run.ready.block, run.ready.shares)
+    blocks = number_of_blocks(together, run.prepared.block, run.prepared.shares)
     work_s = each.work_s * max(busiest_share(blocks, number), found.largest / together)
     more_s = round_s - each.coordinator_s - work_s - each.exchanges * all_s
     if work_s < each.exchanges * all_s:  # too short to tell how fast actors compute

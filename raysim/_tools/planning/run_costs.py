@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from raysim._clients.backends import FORMS
+from raysim._clients.backends import BACKENDS
 from raysim._coordinator.listeners.logger_listener import open_loggers
 from raysim._coordinator.preparation.preparation_cache import Reuse
 from raysim._core.placement import Placement
@@ -77,7 +77,7 @@ def measure_costs(
         return RunCosts(
             in_one_process(experiment, facts),
             is_divisible=facts.form == "fused" and splittable_stacks.may_be_divisible(experiment),
-            is_stackable=facts.form in FORMS and FORMS[facts.form].stacks,
+            is_stackable=facts.form in BACKENDS and BACKENDS[facts.form].stacks,
         )
     stacked = min(MAX_STACK, max(max(stage.stacks) for stage in stages))
     with warnings.catch_warnings(), Reuse().active():

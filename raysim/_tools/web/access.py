@@ -63,14 +63,14 @@ async def add_headers(_: web.Request, response: web.StreamResponse) -> None:
 
 
 def _require_host(request: web.Request, site: Site) -> None:
-    name = _host_in(f"//{request.host}")
+    name = _worker_in(f"//{request.host}")
     if not (_is_address(name) or name in _local_host_names() | site.hosts):
         raise web.HTTPMisdirectedRequest(
             text=f"{name!a} is not a name of this server. If it should be, start the server with --name {name!a}."
         )
 
 
-def _host_in(url: str) -> str:
+def _worker_in(url: str) -> str:
     """The host in a URL in lower case; "" if it is malformed."""
     try:
         return urlsplit(url).hostname or ""
@@ -103,7 +103,7 @@ def _require_origin(request: web.Request, site: Site) -> None:
         raise web.HTTPForbidden(text="Only this server's own page may use this address.")
     if relation == "same-origin" or origin is None or request.path.startswith("/assets/"):
         return
-    name = _host_in(origin)
+    name = _worker_in(origin)
     if origin.lower().partition("://")[2] != request.host.lower() and name not in site.hosts:
         raise web.HTTPForbidden(
             text=f"This request comes from another site's page. If {name!a} is a proxy for this server, start the "

@@ -17,7 +17,7 @@ from typing import Any
 
 from raysim._core.plugin import ConfigError
 
-LARGEST_ANSWER = 64 << 20  # bytes
+LARGEST_REPLY = 64 << 20  # bytes
 _START = f"import sys; sys.path[:] = sys.argv[1:]; from {__name__} import answer_calls; answer_calls()"
 """With ``python -m``, the helper would import from the current folder, which may be a study from someone else."""
 
@@ -65,7 +65,7 @@ class HelperProcess:
                 *(sys.executable, "-c", _START, *sys.path),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
-                limit=LARGEST_ANSWER,
+                limit=LARGEST_REPLY,
             )
         assert self._process.stdin is not None
         assert self._process.stdout is not None
@@ -83,7 +83,7 @@ class HelperProcess:
             await process.wait()
 
 
-def answer_calls() -> None:
+def reply_to_calls() -> None:
     """Serve calls in the helper process until its input closes, which happens when the server exits."""
     answers = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # keeps printed text out of the answers

@@ -88,7 +88,7 @@ class PlainCopy:
         try:
             if self.source.lower().endswith(".npy"):
                 fs, root = open_file_system(self.source)
-                _require_room(file.parent, fs.size(root) or 0)
+                _require_capacity(file.parent, fs.size(root) or 0)
                 with_retries(lambda: fs.get_file(root, str(part)))
             else:
                 _write(part, _open_array(self.source, self.name))
@@ -99,7 +99,7 @@ class PlainCopy:
 
 
 def _write(file: Path, array: _StoredArray) -> None:
-    _require_room(file.parent, int(np.prod(array.shape, dtype=np.int64)) * array.dtype.itemsize)
+    _require_capacity(file.parent, int(np.prod(array.shape, dtype=np.int64)) * array.dtype.itemsize)
     header = {"descr": array.dtype.str, "fortran_order": False, "shape": array.shape}
     with open(file, "wb") as out:
         np.lib.format.write_array_header_2_0(out, header)
@@ -107,7 +107,7 @@ def _write(file: Path, array: _StoredArray) -> None:
             out.write(np.ascontiguousarray(piece, array.dtype).data)
 
 
-def _require_room(folder: Path, size: int) -> None:
+def _require_capacity(folder: Path, size: int) -> None:
     free = shutil.disk_usage(folder).free
     if size > free:
         raise OSError(f"it needs {size / 1e9:,.1f} GB, but only {free / 1e9:,.1f} GB are free")

@@ -42,7 +42,7 @@ import json, sys, ray
 import raysim as rs
 from raysim._actors import transport
 from raysim._actors.cluster import placement_groups
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 put, received, down, up = ray.put, transport.unpack_answers, [], []
 def counted(answers, blocks):
     up.append(sum(array.nbytes for partial, _ in answers for sums in partial.nodes.values() for array in sums))
@@ -51,8 +51,8 @@ ray.put = lambda value: (down.append(getattr(value, "nbytes", 0)), put(value))[1
 transport.unpack_answers = counted
 sim = rs.Simulation.from_yaml(open(sys.argv[1]).read())
 placement_groups.connect(sim.placement)
-x_P = conduct(sim).server.x_P
-alone = conduct(sim.replaced(placement=rs.Placement())).server.x_P
+x_P = drive_run(sim).server.x_P
+alone = drive_run(sim.replaced(placement=rs.Placement())).server.x_P
 facts = {"same": x_P.equal(alone), "models": down.count(x_P.nbytes), "sums": [b / x_P.nbytes for b in up]}
 print("said: " + json.dumps(facts), flush=True)
 """
@@ -155,7 +155,7 @@ import json, sys, ray
 import raysim as rs
 from raysim._actors.between_nodes import BetweenNodes
 from raysim._actors.cluster import placement_groups
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 add, sums = BetweenNodes.add, []
 def add_and_lose(self, outlines, blocks):
     sums.append(len(outlines))
@@ -165,8 +165,8 @@ def add_and_lose(self, outlines, blocks):
 BetweenNodes.add = add_and_lose
 sim = rs.Simulation.from_yaml(open(sys.argv[1]).read())
 placement_groups.connect(sim.placement)
-x_P = conduct(sim).server.x_P
-alone = conduct(sim.replaced(placement=rs.Placement())).server.x_P
+x_P = drive_run(sim).server.x_P
+alone = drive_run(sim.replaced(placement=rs.Placement())).server.x_P
 facts = {"same": x_P.equal(alone), "nodes": min(sums), "repeated": len(sums) > sim.rounds}
 print("said: " + json.dumps(facts), flush=True)
 """

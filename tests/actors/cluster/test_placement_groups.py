@@ -15,7 +15,7 @@ import raysim as rs
 from raysim._actors.cluster import capacity, node_facts, placement_groups, reservations as reserving
 from raysim._coordinator.launch import drive, needs_actor
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from tests.coordinator.client_actors import KEPT, conducted, on, reservations
 from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits, same
@@ -187,7 +187,7 @@ def test_a_run_finds_the_placement_group_of_its_job(monkeypatch):
     assert [group["name"] for group in reservations()] == ["raysim-job"]
     assert placement_groups.reserve(sim.placement, lambda text: None).group.id == first.group.id
     events = []
-    outcome = conduct(sim, log=EventLog(events.append))
+    outcome = drive_run(sim, log=EventLog(events.append))
     assert outcome.status == "finished"
     assert "waiting" not in {e["kind"] for e in events}
     assert reservations() == []

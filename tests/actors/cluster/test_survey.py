@@ -20,7 +20,7 @@ def asked(question):
     """The answer of the program that nodes run, run here."""
     command = [sys.executable, "-c", *survey.program_of(question)]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120)
-    return survey.parse_answers(done.stdout)
+    return survey.parse_replies(done.stdout)
 
 
 def test_a_node_reports_its_versions():
@@ -81,7 +81,7 @@ print(task("import sys; print('FOUND' + sys.argv[1])", "{}").strip())
     ],
 )
 def test_answers_in_the_output_of_a_node(output, answer):
-    assert survey.parse_answers(output) == answer
+    assert survey.parse_replies(output) == answer
 
 
 LAUNCHED = """
@@ -143,7 +143,7 @@ def shared(monkeypatch, places, locked=()):
         return node_facts.main({"storage": [str(places[id]), task, name]})
 
     monkeypatch.setattr(survey, "ask", lambda questions: {id: answer(id, q) for id, q in questions.items()})
-    names = survey.answer_names(NODES)
+    names = survey.reply_names(NODES)
     left = survey.ask({id: {"storage": ["/runs", "leave", names[id]]} for id in NODES})
     return survey.survey_storage("/runs", names, left, NODES)
 

@@ -56,4 +56,4 @@ def test_a_layer_without_a_stage_is_named(seed):
         assert not lacks(ready.network)
     else:
         assert lacks(ready.network).startswith("layer '")
-        assert ready.form != "fused"
+        assert ready.backend != "fused"

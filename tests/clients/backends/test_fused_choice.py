@@ -48,7 +48,7 @@ CHOSEN = {
 
 @pytest.mark.parametrize(("form", "sim"), CHOSEN.values(), ids=CHOSEN)
 def test_auto(form, sim):
-    assert prepare(sim).form == form
+    assert prepare(sim).backend == form
 
 
 def test_a_run_resumes_in_the_form_that_it_began_with(tmp_path, monkeypatch):

@@ -4,7 +4,7 @@ import pytest
 
 from raysim._clients.backends import gradient_check
 from raysim._clients.backends.loop import Loop
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.prepare import prepare
 from tests.support.experiments import digits
 
@@ -29,6 +29,6 @@ def test_a_fault_anywhere_in_a_large_gradient_is_found(fault, monkeypatch):
             return loss_C, grad_CP
 
     monkeypatch.setattr(gradient_check, "PIECE", PIECE)
-    host = Host(prepare(digits()).setup, "cpu")
+    host = ClientWorker(prepare(digits()).setup, "cpu")
     assert not gradient_check.disagreement(host.network, host.examples, Loop(host.network))
     assert gradient_check.disagreement(host.network, host.examples, Faulty(host.network))

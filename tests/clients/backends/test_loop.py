@@ -10,7 +10,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends import Form, Loop, client_batches, per_tensor_step
+from raysim._clients.backends import Backend, Loop, client_batches, per_tensor_step
 from raysim._clients.batches import Batches, ShardedSet
 from raysim._clients.neural_network.functional_call import NetworkFunction
 from raysim._clients.round_plan import Shards
@@ -98,7 +98,7 @@ def test_it_ends_where_steps_in_whole_rows_do(monkeypatch, optimizer, rule, kept
         execution=rs.Execution(form="loop", block=block),
     )
     found = sim.run(None)
-    monkeypatch.setattr(Loop, "train", Form.train)
+    monkeypatch.setattr(Loop, "train", Backend.train)
     expected = sim.run(None)
     torch.testing.assert_close(found.x_P, expected.x_P, rtol=1e-5, atol=1e-6)
     np.testing.assert_allclose(found.metrics["train_loss"][1:], expected.metrics["train_loss"][1:], rtol=1e-5)

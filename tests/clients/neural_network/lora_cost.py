@@ -12,7 +12,7 @@ import warnings
 import torch
 
 import raysim as rs
-from raysim._clients.backends import FORMS
+from raysim._clients.backends import BACKENDS
 from raysim._clients.neural_network.batch import Batch
 from raysim._core import streams
 from tests.support.experiments import ran
@@ -81,7 +81,7 @@ def steps(clients=64):
     y = torch.from_numpy(ready.setup.dataset.y_train).view(clients, 2, LENGTH)
     batch, x_CP = Batch(x, y, None, torch.arange(clients)), ready.initial().expand(clients, -1).contiguous()
     for name in ("loop", "stacked"):
-        step = functools.partial(FORMS[name](ready.network).gradient, x_CP, batch)
+        step = functools.partial(BACKENDS[name](ready.network).gradient, x_CP, batch)
         step()
         yield step
 

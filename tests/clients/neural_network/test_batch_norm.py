@@ -12,7 +12,7 @@ import raysim as rs
 from raysim._clients.round_plan import cohort_ids
 from raysim._coordinator.invariants.run_rounds import play, play_interrupted
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core import torchvision_import
 from raysim._core.interfaces import Optimizer
 from raysim._experiment import config
@@ -295,13 +295,13 @@ def test_other_normalisation_takes_plain_copies(layer, says):
         return net
 
     with pytest.warns(UserWarning, match=says):
-        assert prepare(sim(build)).form == "own"
+        assert prepare(sim(build)).backend == "own"
 
 
 def test_other_layers_that_mix_examples_take_plain_copies():
     mixing = lambda: Calling(lambda l, x: l[0](x) - l[0](x).mean(0), features())
     with pytest.warns(UserWarning, match="mixes the examples"):
-        assert prepare(sim(mixing)).form == "own"
+        assert prepare(sim(mixing)).backend == "own"
 
 
 # ---- wherever it runs --------------------------------------------------------------------------------------------
@@ -323,11 +323,11 @@ def test_results_do_not_depend_on_hosts_or_interruptions(tmp_path):
             rs.rules.Averaging(server=rs.optimizers.Adam(lr=0.01)), local, model=model, data=FEW, rounds=6
         )
     )
-    expected = play(ready, LocalFleet(ready.setup))
+    expected = play(ready, LocalWorkerGroup(ready.setup))
     invariants.assert_same(expected, play(ready, Hosts(ready.setup, 3)))
     invariants.assert_same(
         expected,
-        play_interrupted(ready, [Hosts(ready.setup, 2), LocalFleet(ready.setup)], tmp_path, 3),
+        play_interrupted(ready, [Hosts(ready.setup, 2), LocalWorkerGroup(ready.setup)], tmp_path, 3),
     )
 
 
@@ -349,5 +349,6 @@ def test_rounding_does_not_keep_deep_networks_from_stacking(name, size):
     fields = {"data": data(images, torch.arange(8) % 3), "partition": rs.partitions.IID(2), "seed": 1}
     build = lambda: getattr(torchvision_import.models(), name)(num_classes=3)
     assert (
-        prepare(sim(model=build, **fields).replaced(execution=rs.Execution(form="stacked"))).form == "stacked"
+        prepare(sim(model=build, **fields).replaced(execution=rs.Execution(form="stacked"))).backend
+        == "stacked"
     )

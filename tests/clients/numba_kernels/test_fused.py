@@ -14,10 +14,10 @@ import raysim as rs
 from raysim._clients.backends.inplace import InPlace
 from raysim._clients.broadcast_table import LazyTable
 from raysim._clients.datasets.examples_on_disk import examples_of
-from raysim._clients.execution import choose_form
+from raysim._clients.execution import choose_backend
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._report.events import Waiting
 from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits, same
@@ -186,7 +186,7 @@ def test_unsupported_experiments_are_refused():
     with refused(r"'fused' cannot train this network: layer '2' \(Softplus\) calls softplus.*'auto'"):
         fused(model=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 10), nn.Softplus())).run(None)
     with refused(r"CPUs.*GPU"):
-        choose_form(
+        choose_backend(
             rs.Execution(form="fused"),
             prepare(digits()).network,
             None,
@@ -199,18 +199,20 @@ def test_unsupported_experiments_are_refused():
 def test_auto_chooses_it_for_long_rounds():
     ready, sgd = prepare(digits()), rs.Local(SGD(lr=0.1), steps=1)
     examples = examples_of(ready.setup.dataset, ready.shards)
-    choose = lambda local, passes: choose_form(rs.Execution(), ready.network, examples, "cpu", local, passes)
+    choose = lambda local, passes: choose_backend(
+        rs.Execution(), ready.network, examples, "cpu", local, passes
+    )
     assert choose(sgd, 1e3) == "inplace"
     assert choose(sgd, 1e10) == "fused"
     assert choose(rs.Local(rs.optimizers.Armijo(lr=1.0), steps=1), 1e10) == "inplace"
     assert choose(rs.Local(Backwards(lr=1.0), steps=1), 1e10) == "inplace"
-    assert prepare(digits(rounds=10**6)).form == prepare(digits(rounds=1)).form
+    assert prepare(digits(rounds=10**6)).backend == prepare(digits(rounds=1)).backend
 
 
 def test_the_first_compilation_is_announced(monkeypatch):
     monkeypatch.setattr("raysim._coordinator.run_driver.is_filled", lambda: False)
     log = EventLog()
-    conduct(fused(rounds=1), log=log)
+    drive_run(fused(rounds=1), log=log)
     assert any(isinstance(e, Waiting) and "compiling local training" in e.text for e in log.events)
 
 
@@ -332,5 +334,7 @@ def test_summed_steps_have_the_same_bits_on_disk_and_after_an_interruption(tmp_p
 
 def test_auto_chooses_it_sooner_for_rules_that_do_not_wait():
     fields = {"model": rs.models.MLP(hidden=(2000,)), "local": rs.Local(SGD(lr=0.1), steps=1), "cohort": None}
-    forms = [prepare(digits(rule=rule, **fields)).form for rule in (rs.rules.Averaging(), rs.rules.FedBuff())]
+    forms = [
+        prepare(digits(rule=rule, **fields)).backend for rule in (rs.rules.Averaging(), rs.rules.FedBuff())
+    ]
     assert forms == ["inplace", "fused"]

@@ -9,7 +9,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim import parts
-from raysim._clients.backends import Form, fused_choice
+from raysim._clients.backends import Backend, fused_choice
 from raysim._clients.backends.fused import lacks
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._coordinator.prepare import prepare
@@ -79,7 +79,7 @@ def test_a_frozen_body_without_gradients(call):
 def assert_as_the_loop(sim):
     loop = sim.run(None).x_P
     with pytest.MonkeyPatch.context() as patch:
-        patch.delattr(Form, "train_steps")  # the common path
+        patch.delattr(Backend, "train_steps")  # the common path
         fused = sim.replaced({"execution.form": "fused"}).run(None).x_P
     torch.testing.assert_close(fused, loop, rtol=1e-4, atol=1e-5)
 
@@ -129,7 +129,7 @@ def test_series_that_are_stored_as_images():
     sim = digits(model=lambda: S(block(), nn.Flatten(), nn.Linear(64, 10)), rounds=2)
     fused, loop = (sim.replaced({"execution.form": form}) for form in ("fused", "loop"))
     ready = prepare(fused)
-    assert (ready.form, ready.network.facts.series) == ("fused", True)
+    assert (ready.backend, ready.network.facts.series) == ("fused", True)
     torch.testing.assert_close(fused.run(None).x_P, loop.run(None).x_P)
 
 
@@ -143,7 +143,7 @@ def test_a_trial_resumes_in_the_form_that_it_began_with(tmp_path, monkeypatch):
     begun.save(tmp_path)
     monkeypatch.setattr(fused_choice, "FROM_THE_LOOP", 0)
     resumed = IncrementalRun(sim)
-    assert resumed.coordinator.ready.form == "fused"
+    assert resumed.coordinator.prepared.backend == "fused"
     resumed.load(tmp_path)
     assert torch.equal(resumed.advance(1).server.x_P, begun.advance(1).server.x_P)
     resumed.close()

@@ -13,7 +13,7 @@ import raysim as rs
 from raysim._clients.backends import fused
 from raysim._clients.cohort import Cohort
 from raysim._clients.hardware.threads import threads
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._coordinator.prepare import prepare
 from raysim._experiment.storage.manifest import with_digest
 from tests.clients.numba_kernels.test_factored_first_layer import NETWORKS, SGD, SIZES, ragged, wide
@@ -47,7 +47,7 @@ def test_rows_and_their_sum_are_those_of_autograd(name, monkeypatch):
 
     with threads(2):
         ready = prepare(sim)
-        cohort = Cohort(Host(ready.setup), ready.plan(0), 0, len(SIZES))
+        cohort = Cohort(ClientWorker(ready.setup), ready.plan(0), 0, len(SIZES))
         x_P, weight_C = ready.initial(), torch.linspace(0.5, 2, len(SIZES))
         x_CP = weight_C[:, None] * x_P
         at_one, at_own = cohort.gradient(x_P), cohort.gradient(x_CP)

@@ -18,7 +18,7 @@ from tests.clients.recipe_by_hand import Muon, TorchMuon, assert_same, by_hand, 
 from tests.support.experiments import digits, same
 
 O, S, R, Layers = rs.optimizers, rs.schedules, rs.rules, rs.optimizers.Layers
-FORMS = ("loop", "stacked", "inplace", "fused")
+BACKENDS = ("loop", "stacked", "inplace", "fused")
 STEPS = {"steps": 4, "batch_size": 4, "shuffle": False}
 EPOCHS = {"epochs": 2, "batch_size": 4, "shuffle": False}
 NO_DECAY = Layers(max_axes=1, weight_decay=0)
@@ -95,7 +95,7 @@ CASES = {
 FITTING = [
     (name, form)
     for name in ("perceptron", "normalised")
-    for form in FORMS
+    for form in BACKENDS
     if (name, form) != ("normalised", "inplace")
 ]
 
@@ -110,7 +110,7 @@ def test_as_in_pytorch(case, name, form):
 
 @pytest.mark.sample(4)
 @pytest.mark.parametrize("case", ["clipped", "two optimisers", "everything", "Muon"])
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_with_a_term_and_large_layers(case, form):
     result = experiment(network("wide"), CASES[case][0], form, rule=R.FedProx(mu=0.7)).run(None)
     assert_same(result, by_hand(network("wide"), *CASES[case], mu=0.7))
@@ -148,7 +148,7 @@ def test_each_batch_has_its_own_dropout_in_every_form(form):
 
 
 @pytest.mark.sample(4)
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 @pytest.mark.parametrize(
     "more",
     [
@@ -229,7 +229,7 @@ class Unchanged(parts.Objective):
 # ---- schedules -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_twenty_steps_a_round_and_one_share_a_schedule(form):
     schedule = S.WarmUp(steps=5, then=S.StableDecay(0.3, steps=35, decay=0.5))
     alone = {"partition": rs.partitions.IID(1)}

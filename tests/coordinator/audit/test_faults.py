@@ -13,7 +13,7 @@ from raysim._clients import backends
 from raysim._clients.backends import fused, stacked
 from raysim._clients.neural_network import functional_call, random_functions, running_statistics
 from raysim._coordinator.incremental_run import IncrementalRun
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._report.events import Warned
 from tests.coordinator.audit.test_plain_copies import PLAIN, Net, assert_as_by_hand, by_hand
 from tests.coordinator.audit.test_unusual_networks import SGD, experiment, perceptron
@@ -151,7 +151,7 @@ def audited(monkeypatch):
     rounds = []
     altered(
         monkeypatch,
-        LocalFleet,
+        LocalWorkerGroup,
         "find_fault",
         lambda fault, _, audit, x_P: rounds.append(audit.round) or fault,
     )

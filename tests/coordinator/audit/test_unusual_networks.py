@@ -168,7 +168,7 @@ def test_unusual_networks_train_as_in_torch(name, form):
 def test_a_stack_is_held_to_the_loop_on_a_padded_batch():
     """A GPU has only this check of its stacks."""
     with pytest.warns(UserWarning, match="cannot be vectorised over clients .its gradients differ"):
-        assert prepare(experiment(UNUSUAL["centred gradient"], "stacked")).form == "loop"
+        assert prepare(experiment(UNUSUAL["centred gradient"], "stacked")).backend == "loop"
 
 
 @pytest.mark.parametrize("name", ["mask on a gradient", "backward hook", "experts"])
@@ -275,7 +275,7 @@ def test_a_rare_draw_from_another_generator_is_noticed():
         random.seed(0), np.random.seed(0)  # noqa: NPY002
         with pytest.warns(UserWarning, match="NumPy or Python"):
             ready = prepare(experiment(around(lambda a, b, x, draw=draw: b(a(x) * (draw() > 1e-6)))))
-        assert ready.form == "own"
+        assert ready.backend == "own"
 
 
 class Features:
@@ -314,7 +314,7 @@ def test_rounding_in_16_bits_is_no_difference():
         return last(base(first(x).bfloat16()).float())
 
     base = lambda: nn.Sequential(*(nn.Linear(5, 5) for _ in range(4))).bfloat16().requires_grad_(False)
-    assert prepare(experiment(around(frozen_in_half, base), "stacked")).form == "stacked"
+    assert prepare(experiment(around(frozen_in_half, base), "stacked")).backend == "stacked"
 
 
 # ---- evaluation mode -----------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ import torch
 
 from raysim._coordinator.listeners import log_lines
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from tests.support.experiments import digits
 
 
@@ -23,7 +23,7 @@ def parsed(text):
 
 def test_every_event_of_a_run_is_a_line_that_reads_back(tmp_path):
     log, kinds = EventLog(), set()
-    conduct(digits(rounds=2, checkpoint_every=1), tmp_path, log=log)
+    drive_run(digits(rounds=2, checkpoint_every=1), tmp_path, log=log)
     for event in log.events:
         text = log_lines.line("digits-1", event)
         assert text.splitlines() == [text]

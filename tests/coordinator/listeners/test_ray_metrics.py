@@ -11,7 +11,7 @@ import pytest
 
 from raysim._coordinator.listeners.ray_metrics import Telemetry, name_of
 from raysim._coordinator.outcome import Tally
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._report.events import Ended, Evaluated, Ready, Resumed, RoundDone
 from tests.support.experiments import digits
 
@@ -50,16 +50,16 @@ def last(telemetry, name):
     return telemetry.gauges[f"raysim_{name}"].values[-1]
 
 
-def tell(telemetry, event, rounds=0, fleet=None):
+def tell(telemetry, event, rounds=0, worker_group=None):
     """An event after this many rounds, each with ten clients and half a second."""
     tally = Tally(3200 * rounds, 640 * rounds, 10 * rounds, 0.5 * rounds)
-    telemetry.on_event(event, SimpleNamespace(tally=tally, fleet=fleet))
+    telemetry.on_event(event, SimpleNamespace(tally=tally, worker_group=worker_group))
 
 
-def play(telemetry, rounds, pause=1.0, fleet=None):
+def play(telemetry, rounds, pause=1.0, worker_group=None):
     for round in rounds:
         telemetry.advance(pause)
-        tell(telemetry, RoundDone(round), round, fleet)
+        tell(telemetry, RoundDone(round), round, worker_group)
 
 
 def test_metrics_are_those_of_the_rounds_with_one_update_a_second_and_one_at_the_end(telemetry):
@@ -114,27 +114,27 @@ def test_no_round_waits_for_the_memory_of_client_actors(telemetry, monkeypatch):
     """They are asked again once all have answered, and after one has died."""
     from ray.exceptions import RayActorError
 
-    fleet, ready = SimpleNamespace(actors=[Mock(), Mock()]), []
-    requests = lambda: [actor.resident.remote.call_count for actor in fleet.actors]
+    worker_group, ready = SimpleNamespace(actors=[Mock(), Mock()]), []
+    requests = lambda: [actor.resident.remote.call_count for actor in worker_group.actors]
     monkeypatch.setattr(
         "ray.wait", lambda refs, num_returns, timeout: (ready, [ref for ref in refs if ref not in ready])
     )
     monkeypatch.setattr("ray.get", lambda refs: [1e9] * len(refs))
-    play(telemetry, [0, 1, 2], fleet=fleet)
+    play(telemetry, [0, 1, 2], worker_group=worker_group)
     assert requests() == [1, 1]
     assert telemetry.gauges["raysim_clients_bytes"].values == []
-    ready = [actor.resident.remote.return_value for actor in fleet.actors]
-    play(telemetry, [3], fleet=fleet)
+    ready = [actor.resident.remote.return_value for actor in worker_group.actors]
+    play(telemetry, [3], worker_group=worker_group)
     assert last(telemetry, "clients_bytes") == 2e9
     assert requests() == [2, 2]
     monkeypatch.setattr("ray.get", Mock(side_effect=RayActorError))
-    play(telemetry, [4, 5], fleet=fleet)
+    play(telemetry, [4, 5], worker_group=worker_group)
     assert last(telemetry, "round") == 5
     assert requests() == [3, 3]
 
 
 def test_a_run_exports_what_its_result_says(telemetry):
-    outcome = conduct(digits(rounds=3), telemetry=telemetry)
+    outcome = drive_run(digits(rounds=3), telemetry=telemetry)
     assert total(telemetry, "client_updates") == 3 * 8
     assert total(telemetry, "bits_up") == outcome.rows[-1]["bits_up"]
     assert last(telemetry, "round") == last(telemetry, "rounds") == 3

@@ -9,7 +9,7 @@ import pytest
 
 import raysim as rs
 from raysim._coordinator.run_folder.writer import begin
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._core.interfaces import DataError
 from raysim._experiment.storage import folder_lock
 from raysim._jobs.study.study import Study
@@ -193,7 +193,7 @@ def test_a_failed_start_leaves_the_files_of_another_process(tmp_path, monkeypatc
 
 
 def test_a_run_that_fails_says_so_in_its_folder_and_resumes(tmp_path, monkeypatch):
-    real = LocalFleet.exchange
+    real = LocalWorkerGroup.exchange
 
     def exchange(self, exchange):
         if exchange.plan.round == 1:
@@ -201,7 +201,7 @@ def test_a_run_that_fails_says_so_in_its_folder_and_resumes(tmp_path, monkeypatc
         return real(self, exchange)
 
     with monkeypatch.context() as patch:
-        patch.setattr(LocalFleet, "exchange", exchange)
+        patch.setattr(LocalWorkerGroup, "exchange", exchange)
         with pytest.raises(ZeroDivisionError):
             SMALL.run(tmp_path / "run")
     facts = json.loads((tmp_path / "run" / "run.json").read_text())

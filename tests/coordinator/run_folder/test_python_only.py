@@ -12,7 +12,7 @@ from torch import nn
 
 import raysim as rs
 from raysim._coordinator import launch
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._jobs.study.study import Study
 from raysim._report.tables import closing_table
 from tests.coordinator.run_folder.own_parts import X, arrays, experiment, net
@@ -171,10 +171,10 @@ def test_a_run_gets_absolute_paths(tmp_path, monkeypatch):
 
     def noted(simulation, *others):
         seen.append(simulation.data.path)
-        return conduct(simulation, *others)
+        return drive_run(simulation, *others)
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(launch, "conduct", noted)
+    monkeypatch.setattr(launch, "drive_run", noted)
     x = np.ones((8, 2), np.float32)
     np.savez("own.npz", x_train=x, y_train=np.arange(8) % 2, x_test=x, y_test=np.arange(8) % 2)
     sim = experiment(data=rs.data.Npz("own.npz"), model=rs.models.Linear(), rounds=1)

@@ -41,7 +41,7 @@ def files(folder):
 
 
 PARQUET = pd.DataFrame({"id": range(len(TEXTS)), "text": TEXTS}).to_parquet(row_group_size=7)
-FORMS = {
+BACKENDS = {
     "a.jsonl": CLEAN,
     "windows.jsonl": b"\xef\xbb\xbf" + CLEAN.replace(b"\n", b"\r\n\r\n").rstrip(),
     "utf16.jsonl": lines().encode("utf-16"),
@@ -55,9 +55,9 @@ FORMS = {
 }
 
 
-@pytest.mark.parametrize("name", FORMS)
+@pytest.mark.parametrize("name", BACKENDS)
 def test_every_form_gives_the_tokens_of_transformers(name, tiny):
-    record = tokenize([written(name, FORMS[name])], OUT, "tiny")
+    record = tokenize([written(name, BACKENDS[name])], OUT, "tiny")
     assert tokens_in(OUT) == tokens_of(tiny)
     assert record.documents == len(TEXTS)
 

@@ -37,8 +37,8 @@ def test_hosts_are_sent_the_rules_own_function_and_values():
 def test_a_rule_gets_one_answer_from_any_number_of_hosts():
     run = coordinator_of(digits(execution=rs.Execution(block=2)))
     answers = []
-    for fleet in (run.fleet, Hosts(run.ready.setup, 3)):
-        run.rounds.fleet = fleet
+    for fleet in (run.worker_group, Hosts(run.prepared.setup, 3)):
+        run.rounds.worker_group = fleet
         clients = run.clients()
         answers += clients.exchange(Exchange(update, (run.server.x_P,), clients.plan, "sum"))
     one, three = answers
@@ -80,7 +80,7 @@ def test_weights_give_the_sum_of_the_rows_in_every_layout(method, keep):
         if method == "gradient":
             expected_P = weight_C @ cohort.gradient(x_P)
         else:  # training changes the layers that clients keep, so use a second Cohort
-            expected_P = weight_C @ type(cohort)(cohort.host, cohort.plan, 0, len(cohort), True).update(x_P)
+            expected_P = weight_C @ type(cohort)(cohort.worker, cohort.plan, 0, len(cohort), True).update(x_P)
         torch.testing.assert_close(getattr(cohort, method)(x_P, weight_C=weight_C), expected_P)
         assert sum(map(torch.numel, cohort.split(expected_P).values())) == cohort.P == len(x_P)
         seen.append(len(cohort))

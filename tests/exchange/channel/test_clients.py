@@ -18,7 +18,7 @@ from tests.support.experiments import digits
 def cohort():
     coordinator = coordinator_of(digits())
     server = coordinator.server
-    return coordinator.clients(plan=coordinator.ready.plan(0)), server
+    return coordinator.clients(plan=coordinator.prepared.plan(0)), server
 
 
 def identity(block, x_P):

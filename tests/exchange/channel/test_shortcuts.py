@@ -19,7 +19,7 @@ SIZES = [5, 30, 8, 12]
 SHARES = [each.tolist() for each in np.split(np.arange(sum(SIZES)), np.cumsum(SIZES)[:-1])]
 X = torch.randn(sum(SIZES) + 9, 6, generator=torch.Generator().manual_seed(0))
 Y = torch.arange(len(X)) % 3
-FORMS = ["auto", "loop", "stacked"]
+BACKENDS = ["auto", "loop", "stacked"]
 
 
 def network(normalises=True):
@@ -168,7 +168,7 @@ def test_all_that_a_rule_sees_of_its_clients_has_one_order(mixes):
 # ---- reused: memory; deferred: the observed model ----
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_no_tensor_that_a_rule_has_got_changes_later(form):
     kept = []
 

@@ -10,7 +10,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim._clients.backends import FORMS
+from raysim._clients.backends import BACKENDS
 from raysim._clients.cohort import Cohort
 from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST
 from raysim._clients.neural_network.batch import Batch
@@ -43,7 +43,7 @@ def of_clients():
             evaluation=rs.Evaluation(test=0.5),
         )
     )
-    host, x_P, plan = run.fleet.host, run.server.x_P, run.ready.plan_for(np.arange(1000), 0)
+    host, x_P, plan = run.worker_group.worker, run.server.x_P, run.prepared.plan_for(np.arange(1000), 0)
     network, (x, y) = host.network, host.measured.of(CLIENTS_TEST)
     own_CP = x_P.repeat(int(np.diff(plan.bounds).max()), 1)
 
@@ -75,7 +75,7 @@ def of_batch_norm(form="stacked", clients=10, examples=20):
     x = streams.normal(draw, clients, examples, 1, 28, 28)
     y = streams.integers(draw, 10, clients, examples)
     batch = Batch(x, y, None, streams.key(draw, torch.arange(clients)))
-    forms = [FORMS[form](NetworkFunction(network(norm), CrossEntropy())) for norm in (False, True)]
+    forms = [BACKENDS[form](NetworkFunction(network(norm), CrossEntropy())) for norm in (False, True)]
     rows = [f.network.initial().repeat(clients, 1) for f in forms]
     plain, norm = shortest(*(lambda f=f, r=r: f.gradient(r, batch) for f, r in zip(forms, rows, strict=True)))
     return norm / plain

@@ -15,7 +15,7 @@ from raysim._clients.datasets.evaluation_sets import CLIENTS_TEST, UNSEEN, VALID
 from raysim._clients.hardware import memory_estimate
 from raysim._coordinator.coordinator import Coordinator
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.worker_group import HostLost, LocalFleet
+from raysim._coordinator.worker_group import HostLost, LocalWorkerGroup
 from raysim._exchange.evaluation.metric import fit_metrics
 from tests.coordinator.config_errors import refused
 from tests.support.experiments import digits, ran, same
@@ -61,7 +61,7 @@ def test_each_clients_metrics_equal_torchs(changes):
         if not prefix:
             np.testing.assert_allclose(last[["server_loss", "server_accuracy"]], expected, rtol=1e-4)
         if "rule" in changes:
-            own_NP = run.fleet.fetch("model", np.arange(N))
+            own_NP = run.worker_group.fetch("model", np.arange(N))
             expected = on_clients(sim, own_NP, part)
             np.testing.assert_allclose(
                 last[[f"{prefix}own_loss", f"{prefix}own_accuracy"]], expected, rtol=1e-4
@@ -122,7 +122,7 @@ def test_measuring_more_does_not_change_training():
 def test_bits_do_not_depend_on_hosts(changes):
     ready = prepare(digits(evaluation=EVERY, **changes))
     tables, rows = [], []
-    for fleet in (LocalFleet(ready.setup), Hosts(ready.setup, 3)):
+    for fleet in (LocalWorkerGroup(ready.setup), Hosts(ready.setup, 3)):
         run = Coordinator(ready, fleet)
         fleet.load_rows([])
         run.begin()
@@ -223,7 +223,7 @@ def test_clients_come_with_the_next_evaluation():
 
 @pytest.mark.filterwarnings("ignore:Client actor 0 died")
 def test_a_restarted_run_without_a_folder_has_each_round_once(monkeypatch):
-    real, lost = LocalFleet.exchange, iter([False] * 6 + [True])
+    real, lost = LocalWorkerGroup.exchange, iter([False] * 6 + [True])
 
     def exchange(self, *asked):
         if next(lost, False):
@@ -233,7 +233,7 @@ def test_a_restarted_run_without_a_folder_has_each_round_once(monkeypatch):
 
     held = digits(evaluation=rs.Evaluation(test=0.2), rule=rs.rules.Ditto(lam=0.1))
     expected = held.run(None)
-    monkeypatch.setattr(LocalFleet, "exchange", exchange)
+    monkeypatch.setattr(LocalWorkerGroup, "exchange", exchange)
     again = held.run(None)
     assert same(expected, again)
     pd.testing.assert_frame_equal(expected.clients, again.clients, check_exact=True)

@@ -399,7 +399,7 @@ def by_regimes(pair):
     return [table[metric].iloc[-1] for table in tested.tables]
 
 
-LAWS = [
+INVARIANTS = [
     a_limit_that_is_never_reached_changes_nothing,
     each_run_is_that_of_a_careful_person,
     shuffled_test_labels_change_no_weight_and_no_length,

@@ -7,7 +7,7 @@ import pytest
 from raysim._jobs.study import comparable_metrics, pilot_runs, run_length, validation
 from raysim._report import run_scoring
 from tests.jobs.study import pairs
-from tests.jobs.study.pairs import FEATURES, LAWS, PAIRS, TARGET, Pair
+from tests.jobs.study.pairs import FEATURES, INVARIANTS, PAIRS, TARGET, Pair
 from tuning.search import default_ranges
 from tuning.variants import tuned_fields
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.filterwarnings(
 @pytest.mark.parametrize("choice", PAIRS, ids=lambda choice: "-".join(choice.values()))
 def test_the_laws_hold(choice):
     pair = Pair(**choice)
-    for law in LAWS:
+    for law in INVARIANTS:
         law(pair)
 
 
@@ -77,7 +77,7 @@ FAULTS = {
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_planted_fault_is_found(fault, monkeypatch):
     module, name, plant, option, feature, law = FAULTS[fault]
-    LAWS[law](Pair(option, feature))
+    INVARIANTS[law](Pair(option, feature))
     monkeypatch.setattr(module, name, plant(getattr(module, name)))
     with pytest.raises(AssertionError):
-        LAWS[law](Pair(option, feature))
+        INVARIANTS[law](Pair(option, feature))

@@ -21,7 +21,7 @@ from raysim.data.tokenizers import Bytes
 from tests.data.test_downloads import downloaded
 from tests.system.advice.cases import advised, experiment, follows, said, same, settings, with_test_set
 from tests.system.advice.of_tables import more, new_says
-from tests.tools.new_experiment.test_by_content import FORMS, PROSE, ROWS, new, write_leaf
+from tests.tools.new_experiment.test_by_content import BACKENDS, PROSE, ROWS, new, write_leaf
 
 X = np.random.default_rng(0).normal(size=(20, 3)).astype(np.float32)
 Y = np.arange(20) % 2
@@ -321,7 +321,7 @@ def _():
 @follows("To predict a column, use Table", "write its texts alone")
 def _():
     for name in ("a.csv", "numpy.txt", "records.txt", "nested.jsonl", "weka.txt", "a1a"):
-        FORMS[name][0](ROWS, name)
+        BACKENDS[name][0](ROWS, name)
         said(Text(name, length=5))
         y = "column 4" if name in ("a.csv", "numpy.txt") else "label"
         same(rs.data.Table(name, y, target="classes"), rs.data.Table(ROWS, "label"))

@@ -11,7 +11,7 @@ import torch
 from ray import tune
 
 import raysim as rs
-from raysim._actors.ray_worker_group import RayFleet
+from raysim._actors.ray_worker_group import RayWorkerGroup
 from raysim._coordinator.prepare import prepare
 from raysim._exchange.channel.exchange import Exchange
 from raysim._tools import doctor
@@ -122,7 +122,7 @@ def test_all_gpus_train_equal_shares_of_a_round(monkeypatch):
     ray.init(address="local", num_cpus=3, num_gpus=3, include_dashboard=False, log_to_driver=False)
     try:
         ready = prepare(sim)
-        fleet = RayFleet.start(ready.setup, place)
+        fleet = RayWorkerGroup.start(ready.setup, place)
         for size in (3, 100, 1000):
             partials = fleet.exchange(
                 Exchange(trained, (ready.initial(),), prepare(sim.replaced(cohort=size)).plan(0))

@@ -18,7 +18,7 @@ from raysim._clients.hardware import gpu_batch_size, gpu_memory
 from raysim._clients.hardware.gpu_batch_size import FEW
 from raysim._coordinator.prepare import prepare
 from raysim._coordinator.run_driver import Coordinator
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._report.events import Warned
 from tests.support.experiments import arrays, digits
 from tests.support.fake_cuda.state import GPU
@@ -57,12 +57,15 @@ def run(ready, room=math.inf, known=False):
     """
     counts = leave(room if known else math.inf, known)
     before = GPU.live
-    coordinator = Coordinator(ready, LocalFleet(ready.setup, "cuda"))
+    coordinator = Coordinator(ready, LocalWorkerGroup(ready.setup, "cuda"))
     counts, begun = counts if known else leave(room), GPU.live - before
     with coordinator.log.warnings_added():
         coordinator.begin()
     coordinator.run()
-    host, texts = coordinator.fleet.host, [e.text for e in coordinator.log.events if isinstance(e, Warned)]
+    host, texts = (
+        coordinator.worker_group.worker,
+        [e.text for e in coordinator.log.events if isinstance(e, Warned)],
+    )
     found = SimpleNamespace(  # without any tensor of the GPU
         server=coordinator.server,
         rows=coordinator.rows,
@@ -182,9 +185,9 @@ def test_data_stay_on_the_host_where_others_use_the_memory():
     ready = prepare(experiment())
     counts = leave(ready.setup.dataset.x_train.nbytes // 2)
     with pytest.warns(UserWarning, match="out of memory.*in a loop"):  # two clients do not fit either
-        fleet = LocalFleet(ready.setup, "cuda")
+        fleet = LocalWorkerGroup(ready.setup, "cuda")
     assert counts.failures
-    assert not fleet.host.examples.in_memory
+    assert not fleet.worker.examples.in_memory
 
 
 def test_advice_when_a_single_client_does_not_fit():

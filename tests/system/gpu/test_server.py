@@ -84,4 +84,4 @@ def test_a_large_client_that_is_alone_on_its_gpu_trains_in_a_loop(width, cohort,
     placement = rs.Placement(actors=actors, gpus_per_actor=1) if actors else CUDA
     model = nn.Sequential(nn.Flatten(), nn.Linear(64, width), nn.GELU(), nn.Linear(width, 10))  # no chain
     simulation = digits(model=model, cohort=cohort, placement=placement)
-    assert prepare(simulation.replaced(execution=rs.Execution())).form == form
+    assert prepare(simulation.replaced(execution=rs.Execution())).backend == form

@@ -8,7 +8,7 @@ from raysim import parts
 from raysim._clients.neural_network.functional_call import NetworkFacts
 from raysim._coordinator.invariants.run_rounds import play
 from raysim._coordinator.prepare import prepare
-from raysim._coordinator.worker_group import LocalFleet
+from raysim._coordinator.worker_group import LocalWorkerGroup
 from raysim._exchange.channel.plain_updates import is_plain_update
 from tests.system.user_code.brought_rules import Proximal, update
 from tests.system.user_code.test_natural_rules import adding
@@ -41,7 +41,7 @@ def model_of(function, is_stored=False):
     facts = ready.network_facts()
     if is_stored:
         del facts["sums_updates"]
-    return play(ready, LocalFleet(replace(ready.setup, facts=NetworkFacts.from_json(facts)))).server.x_P
+    return play(ready, LocalWorkerGroup(replace(ready.setup, facts=NetworkFacts.from_json(facts)))).server.x_P
 
 
 def test_new_runs_round_as_the_built_in_function_and_stored_ones_as_they_began():

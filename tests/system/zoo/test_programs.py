@@ -92,7 +92,7 @@ def test_two_actors(program, fleets, tmp_path, monkeypatch):
         return fleet
 
     expected = crossed(program).run(tmp_path / "here")
-    monkeypatch.setattr(run_driver, "start_fleet", running_fleet)
+    monkeypatch.setattr(run_driver, "start_worker_group", running_fleet)
     assert_same_bits(crossed(program).run(tmp_path / "actors"), expected)
 
 

@@ -59,7 +59,7 @@ def assert_same(data, other):
         np.testing.assert_array_equal(getattr(data, part), getattr(other, part))
 
 
-FORMS = {
+BACKENDS = {
     "a.csv": (bare, "commas, without a header"),
     "mark.csv": (lambda f, n: bare(f, n, encoding="utf-8-sig"), "without a header"),
     "ends.csv": (lambda f, n: bare(f.assign(end=""), n), "without a header"),
@@ -80,9 +80,9 @@ FORMS = {
 }
 
 
-@pytest.mark.parametrize("name", FORMS)
+@pytest.mark.parametrize("name", BACKENDS)
 def test_formats_give_the_plain_result(name, capsys):
-    write, said = FORMS[name]
+    write, said = BACKENDS[name]
     write(ROWS, name)
     simulation = new(name)
     assert said in capsys.readouterr().out

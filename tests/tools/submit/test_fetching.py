@@ -8,7 +8,7 @@ import pytest
 
 import raysim as rs
 from raysim._coordinator.listeners.events import EventLog
-from raysim._coordinator.run_driver import conduct
+from raysim._coordinator.run_driver import drive_run
 from raysim._coordinator.run_folder.writer import begin
 from raysim._experiment.storage.reading import read_metrics
 from raysim._tools.submit import fetching, pack_folder
@@ -48,7 +48,7 @@ def run(tmp_path_factory):
     sim = digits(rounds=6, checkpoint_every=2)
     begin(folder, sim.to_yaml())
     log = EventLog(lambda event: log.stop() if event.get("round") == 3 else None)
-    assert conduct(sim, folder, log=log).status == "stopped"
+    assert drive_run(sim, folder, log=log).status == "stopped"
     (folder / "checkpoints" / "000009.tmp").mkdir()
     (folder / "checkpoints" / "000009.tmp" / "half").write_text("")
     return folder

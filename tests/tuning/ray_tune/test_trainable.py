@@ -47,7 +47,7 @@ def test_a_lost_host_after_loading_goes_back_to_what_was_loaded(tmp_path, monkey
     def round_of(self, handle, server):
         rounds.append(server.round)
         if next(lost, False):
-            run.coordinator.fleet.load_rows([])
+            run.coordinator.worker_group.load_rows([])
             raise HostLost("An actor died.")
         return rule_round(self, handle, server)
 

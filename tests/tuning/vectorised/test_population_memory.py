@@ -4,7 +4,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim._clients.backends import Form
+from raysim._clients.backends import Backend
 from raysim.optimizers import SGD
 from raysim.rules import Scaffold
 from tests.tuning.stacks import agree, every
@@ -16,14 +16,14 @@ def test_fewer_clients_or_fewer_trials_at_once(monkeypatch, most):
     optimizers = [SGD(lr=lr, momentum=0.5) for lr in (0.05, 0.1, 0.2)]
     stacked = rs.Execution(form="stacked")
     simulations = every(optimizers, rule=Scaffold(option="I"), rounds=3, execution=stacked)
-    expected, train = Population(simulations).run(), Form.train
+    expected, train = Population(simulations).run(), Backend.train
 
     def with_little_memory(self, training):
         if len(training.x_CP) > most:
             raise torch.OutOfMemoryError("out of memory")
         return train(self, training)
 
-    monkeypatch.setattr(Form, "train", with_little_memory)
+    monkeypatch.setattr(Backend, "train", with_little_memory)
     with pytest.warns(ResourceWarning):
         found = Population(simulations).run()
     for result, other in zip(found, expected, strict=True):

@@ -143,7 +143,7 @@ class _Recorder(TorchFunctionMode):
         graph = Graph(self._nodes, self._weights.constants)
         if len(graph.uses()) < len(graph.nodes):
             raise NoStages("the network does not use the result of one of its layers")
-        # The form shifts the training set once, so all stages must see the shifted tokens.
+        # The backend shifts the training set once, so all stages must see the shifted tokens.
         before = itertools.takewhile(lambda node: isinstance(node.stage, TokenShift), graph.chains()[0])
         if sum(isinstance(stage, TokenShift) for stage in graph.stages) > len(list(before)) * (
             graph.uses()[0] == 1

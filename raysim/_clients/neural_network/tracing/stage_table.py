@@ -1,4 +1,4 @@
-"""The table of torch's functions that the form ``fused`` trains.
+"""The table of torch's functions that the backend ``fused`` trains.
 
 An entry takes a ``Call`` in place of the function's input, and the other arguments by torch's names. It returns the
 stage that computes the same, several that do so one after the other, or None if the numbers stay as they are. It raises

@@ -1,4 +1,4 @@
-"""Stages: the layers that the form ``fused`` trains, as plain sizes and positions.
+"""Stages: the layers that the backend ``fused`` trains, as plain sizes and positions.
 
 A stage takes the numbers of an example in torch's order, whatever their shape, so reshaping needs none. Parameters are
 given by their first column in a client's row. Frozen ones and other constants have columns from ``FROZEN`` down.

@@ -1,4 +1,4 @@
-"""Dropout, with the masks that ``streams.uniform`` gives the other forms."""
+"""Dropout, with the masks that ``streams.uniform`` gives the other backends."""
 
 from __future__ import annotations
 

@@ -5,8 +5,8 @@ uplink.py                announces the transforms of the clients' rows, and appl
 by_client_kind.py        splits an exchange among kinds of client
 message_names.py         names messages, so that each has its own memory and random numbers
 server_model.py          a network that the server calls and trains, in simulated time
-server_training.py       such networks on the CPU or on the GPU of a host
+server_training.py       such networks on the CPU or on the GPU of a worker
 batch_norm_averaging.py  averages the running statistics of batch normalisation
 all_reduce_rounding.py   rounds the sum of an all-reduce to the format of its messages
-lazy_means.py            leaves means that are only measured on the hosts, until they are read
+lazy_means.py            leaves means that are only measured on the workers, until they are read
 """

@@ -57,24 +57,24 @@ class ServerStatistics:
             self.moved_S = self.moved_CS = None
         return self.begun_S, latest_S
 
-    def take_out(self, answer: Partial) -> None:
+    def take_out(self, reply: Partial) -> None:
         """Remember the changes of statistics in the whole cohort's answer, and take them out of its rows."""
-        if answer.moved is None:
+        if reply.moved is None:
             return
-        moved = answer.parts[answer.moved][..., -len(self.begun_S) :]
-        has_stepped = answer.work.trains or any(answer.work.steps)
+        moved = reply.parts[reply.moved][..., -len(self.begun_S) :]
+        has_stepped = reply.work.trains or any(reply.work.steps)
         if self._has_stepped and not has_stepped:
             moved.zero_()
             return
         self._has_stepped = has_stepped
-        whole = answer.rows or abs(answer.weight - 1) < 1e-6  # a mean, up to rounding
-        self._share = 1.0 if whole or not answer.weight else 1 / answer.weight
-        self.moved_CS = moved.clone() if answer.rows else None
+        whole = reply.rows or abs(reply.weight - 1) < 1e-6  # a mean, up to rounding
+        self._share = 1.0 if whole or not reply.weight else 1 / reply.weight
+        self.moved_CS = moved.clone() if reply.rows else None
         self.moved_S = moved.clone() if self.moved_CS is None else _mean_of_finite(self.moved_CS)
         self._rows_CK = (
-            answer.parts[answer.moved][:, self._few].clone() if answer.rows and self._own_rule else None
+            reply.parts[reply.moved][:, self._few].clone() if reply.rows and self._own_rule else None
         )
-        if self._own_rule and answer.work.returns_model:
+        if self._own_rule and reply.work.returns_model:
             moved.add_(self.begun_S, alpha=1 / self._share)
         else:
             moved.zero_()

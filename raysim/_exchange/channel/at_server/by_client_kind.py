@@ -21,7 +21,7 @@ from raysim._clients.client_kinds import Kinds
 from raysim._clients.worker import Setup
 from raysim._core.plugin import ConfigError
 from raysim._core.server import Server
-from raysim._exchange.channel.exchange import Exchange, Partial, join_answers, name_of
+from raysim._exchange.channel.exchange import Exchange, Partial, join_replies, name_of
 from raysim._exchange.channel.round_ledger import sent_bits
 
 
@@ -49,7 +49,7 @@ def by_kind(run: Callable[[Exchange], list[Partial]], setup: Setup, exchange: Ex
     kind_C = kinds.kind_N[plan.ids_C]
     steps_C = plan.steps_C(setup.local, setup.shards.sizes_N[plan.ids_C])
     by_id_C = np.argsort(plan.ids_C)
-    answers = []
+    replies = []
     for kind in dict.fromkeys(kind_C.tolist()):  # the first clients take the most steps
         own = plan.only(kind_C == kind, steps_C)
         values = [cut(value, kinds, kind) for value in exchange.values]
@@ -57,8 +57,8 @@ def by_kind(run: Callable[[Exchange], list[Partial]], setup: Setup, exchange: Ex
         request = replace(request, statistics_S=_statistics(exchange.statistics_S, kinds, kind))
         request = replace(request, latest_S=_statistics(exchange.latest_S, kinds, kind))
         places = by_id_C[plan.ids_C.searchsorted(own.ids_C, sorter=by_id_C)]
-        answers.append(_Answer(kind, places, join_answers(run(request), own.blocks)))
-    return [_together(answers, kinds, exchange)]
+        replies.append(_Answer(kind, places, join_replies(run(request), own.blocks)))
+    return [_together(replies, kinds, exchange)]
 
 
 def with_unheld_weights(kinds: Kinds, ids_C: np.ndarray, before: Server, after: Server) -> Server:
@@ -99,58 +99,58 @@ def _statistics(begun_S: Tensor | None, kinds: Kinds, kind: int) -> Tensor | Non
     return begun_S[kinds[kind].columns_K[-number:] - kinds.P]  # counted from the end of both
 
 
-def _together(answers: list[_Answer], kinds: Kinds, exchange: Exchange) -> Partial:
+def _together(replies: list[_Answer], kinds: Kinds, exchange: Exchange) -> Partial:
     """Join the answers of all kinds into that of the cohort."""
-    partials = [answer.partial for answer in answers]
+    partials = [reply.partial for reply in replies]
     whole = Partial(
         keeps=any(partial.keeps for partial in partials),
-        work=replace(partials[0].work, of_kinds={answer.kind: answer.partial.work for answer in answers}),
+        work=replace(partials[0].work, of_kinds={reply.kind: reply.partial.work for reply in replies}),
         weight=sum(partial.weight for partial in partials),
         moved=next((partial.moved for partial in partials if partial.moved is not None), None),
-        width_C=_of_clients(answers, [partial.width for partial in partials]),
+        width_C=_of_clients(replies, [partial.width for partial in partials]),
     )
     for name in dict.fromkeys(name for partial in partials for name in partial.reports):
-        whole.reports[name] = _of_clients(answers, [p.reports.get(name, np.float32("nan")) for p in partials])
+        whole.reports[name] = _of_clients(replies, [p.reports.get(name, np.float32("nan")) for p in partials])
     if any(partial.bits_C is not None for partial in partials):
-        whole.bits_C = _of_clients(answers, list(map(sent_bits, partials)))
+        whole.bits_C = _of_clients(replies, list(map(sent_bits, partials)))
     if len({len(partial.parts) for partial in partials}) > 1:
         raise ConfigError(
             f"The client function {name_of(exchange.function)} must return as many tensors for every kind of client."
         )
     places = range(len(partials[0].parts))
     if exchange.reduce == "rows":
-        whole.rows = [tuple(_rows(answers, place, kinds, exchange) for place in places)]
+        whole.rows = [tuple(_rows(replies, place, kinds, exchange) for place in places)]
         whole.width = sum(part[0].numel() for part in whole.parts)
     elif exchange.reduce != "none":
         root = (exchange.plan.blocks - 1).bit_length(), 0
-        whole.nodes[root] = tuple(_sum(answers, p, kinds, exchange, p == whole.moved) for p in places)
+        whole.nodes[root] = tuple(_sum(replies, p, kinds, exchange, p == whole.moved) for p in places)
         whole.width = sum(part.numel() for part in whole.parts)
     return whole
 
 
-def _of_clients(answers: list[_Answer], values: list[Any]) -> np.ndarray:
+def _of_clients(replies: list[_Answer], values: list[Any]) -> np.ndarray:
     """Return a value for each client of the cohort, from a number or an array for each kind."""
     pieces = []
-    for answer, value in zip(answers, values, strict=True):
-        pieces.append(value if np.ndim(value) else np.full(len(answer.places), value))
-    return np.concatenate(pieces)[_order(answers)]
+    for reply, value in zip(replies, values, strict=True):
+        pieces.append(value if np.ndim(value) else np.full(len(reply.places), value))
+    return np.concatenate(pieces)[_order(replies)]
 
 
-def _order(answers: list[_Answer]) -> np.ndarray:
-    return np.argsort(np.concatenate([answer.places for answer in answers]))
+def _order(replies: list[_Answer]) -> np.ndarray:
+    return np.argsort(np.concatenate([reply.places for reply in replies]))
 
 
-def _parts(answers: list[_Answer], place: int, kinds: Kinds, exchange: Exchange) -> tuple[list[Tensor], bool]:
+def _parts(replies: list[_Answer], place: int, kinds: Kinds, exchange: Exchange) -> tuple[list[Tensor], bool]:
     """Return one part of each kind's answer, and whether these are as long as their models.
 
     Raises:
         ConfigError: their shapes differ in another way.
     """
-    parts = [answer.partial.parts[place] for answer in answers]
-    models = [part.shape[-1] for part in parts] == [len(kinds[answer.kind].columns_K) for answer in answers]
+    parts = [reply.partial.parts[place] for reply in replies]
+    models = [part.shape[-1] for part in parts] == [len(kinds[reply.kind].columns_K) for reply in replies]
     shapes = [part.shape[1:] if exchange.reduce == "rows" else part.shape for part in parts]
     if len({shape[:-1] if models else shape for shape in shapes}) > 1:
-        sent = [f"{list(shape)} from {kinds[a.kind].name}" for a, shape in zip(answers, shapes, strict=True)]
+        sent = [f"{list(shape)} from {kinds[a.kind].name}" for a, shape in zip(replies, shapes, strict=True)]
         raise ConfigError(
             f"The server cannot combine what {name_of(exchange.function)} returns: {', '.join(sent)}. A message must "
             "be as long as the client's model, or have one shape for all kinds. To exchange features, give all "
@@ -159,14 +159,14 @@ def _parts(answers: list[_Answer], place: int, kinds: Kinds, exchange: Exchange)
     return parts, models
 
 
-def _sum(answers: list[_Answer], place: int, kinds: Kinds, exchange: Exchange, moved: bool) -> Tensor:
+def _sum(replies: list[_Answer], place: int, kinds: Kinds, exchange: Exchange, moved: bool) -> Tensor:
     """Return the sum of one part; ``moved`` if its last columns are changes of running statistics."""
-    parts, models = _parts(answers, place, kinds, exchange)
+    parts, models = _parts(replies, place, kinds, exchange)
     if not models:
         return functools.reduce(Tensor.add, parts)
     total = parts[0].new_zeros(*parts[0].shape[:-1], kinds.P)
-    for answer, part in zip(answers, parts, strict=True):
-        total.index_add_(-1, kinds[answer.kind].columns_K, part)
+    for reply, part in zip(replies, parts, strict=True):
+        total.index_add_(-1, kinds[reply.kind].columns_K, part)
     ids_C = exchange.plan.ids_C
     if exchange.reduce == "mean":
         total *= _over_holders(kinds, ids_C, exchange.plan.weight_C)
@@ -183,16 +183,16 @@ def _over_holders(kinds: Kinds, ids_C: np.ndarray, weight_C: np.ndarray) -> Tens
     return torch.where(held_P > 0, float(weight_C.sum()) / held_P, 0.0).float()
 
 
-def _rows(answers: list[_Answer], place: int, kinds: Kinds, exchange: Exchange) -> Tensor:
+def _rows(replies: list[_Answer], place: int, kinds: Kinds, exchange: Exchange) -> Tensor:
     """Return all clients' rows of one part. Measurements have zeros in the columns that a client lacks."""
-    parts, models = _parts(answers, place, kinds, exchange)
+    parts, models = _parts(replies, place, kinds, exchange)
     if models and not exchange.measure:
         raise ConfigError(
             f"This rule compares the models or updates of single clients ({name_of(exchange.function)} in "
             "Clients.rows), but clients have different networks. Use a rule that averages them, or one network."
         )
     if models:
-        for g, answer in enumerate(answers):
+        for g, reply in enumerate(replies):
             wide = parts[g].new_zeros(*parts[g].shape[:-1], kinds.P)
-            parts[g] = wide.index_copy_(-1, kinds[answer.kind].columns_K, parts[g])
-    return torch.cat(parts)[torch.from_numpy(_order(answers))]
+            parts[g] = wide.index_copy_(-1, kinds[reply.kind].columns_K, parts[g])
+    return torch.cat(parts)[torch.from_numpy(_order(replies))]

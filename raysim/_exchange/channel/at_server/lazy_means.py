@@ -1,6 +1,6 @@
-"""Means that stay on the hosts until they are read.
+"""Means that stay on the workers until they are read.
 
-Under gossip the global model is only there to be measured. Hosts still add their clients' rows in every round, since
+Under gossip the global model is only there to be measured. Workers still add their clients' rows in every round, since
 mixing overwrites them, but keep the sums. So a mean that a checkpoint or the end of a run turns out to need has the
 bits that it would have had at once.
 """
@@ -16,32 +16,32 @@ from dataclasses import replace
 from torch import Tensor
 
 from raysim._core.server import Deferred
-from raysim._exchange.channel.exchange import Exchange, Fleet, Hold, Partial, ask
+from raysim._exchange.channel.exchange import Exchange, Hold, Partial, WorkerGroup, ask
 
 SURELY_FINITE = 1e38
 """A bound on magnitudes below which no rounding leads to float32's largest number, 3.4e38."""
 
 
 class HeldSums:
-    """The server's list of the sums that hosts hold. They drop those to which nothing refers any more.
+    """The server's list of the sums that workers hold. They drop those to which nothing refers any more.
 
     Args:
-        fleet: the hosts.
+        worker_group: the workers.
     """
 
-    def __init__(self, fleet: Fleet) -> None:
-        self._fleet = fleet
+    def __init__(self, worker_group: WorkerGroup) -> None:
+        self._worker_group = worker_group
         self._tickets = itertools.count()
         self._wanted: weakref.WeakValueDictionary[int, Deferred] = weakref.WeakValueDictionary()
 
     def mean(self, request: Exchange, run: Callable[[Exchange], Partial]) -> Tensor | Deferred:
-        """Run a request for one mean, and leave that on the hosts unless it may have diverged."""
+        """Run a request for one mean, and leave that on the workers unless it may have diverged."""
         ticket = next(self._tickets)
-        answer = run(replace(request, hold=Hold(ticket, tuple(self._wanted))))
+        reply = run(replace(request, hold=Hold(ticket, tuple(self._wanted))))
         collect = Exchange(request.function, (), request.plan, measure=True, collect=ticket)
-        mean = Deferred(functools.partial(self._collect_sum, collect), answer.width)
+        mean = Deferred(functools.partial(self._collect_sum, collect), reply.width)
         self._wanted[ticket] = mean
-        return mean if answer.bound < SURELY_FINITE else mean.read()
+        return mean if reply.bound < SURELY_FINITE else mean.read()
 
     def _collect_sum(self, request: Exchange) -> Tensor:
-        return ask(self._fleet, request).parts[0]
+        return ask(self._worker_group, request).parts[0]

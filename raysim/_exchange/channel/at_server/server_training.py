@@ -1,4 +1,4 @@
-"""What a server that trains computes with, on the CPU or on the GPU of a host."""
+"""What a server that trains computes with, on the CPU or on the GPU of a worker."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raysim._clients.neural_network.tensors import move_tensors
 from raysim._clients.public_examples import PublicExamples, public_examples
 from raysim._clients.row_layout import Layout
 from raysim._clients.user_training.client_modules import Modules
-from raysim._clients.worker import Host
+from raysim._clients.worker import ClientWorker
 from raysim._core import streams
 from raysim._core.gpu_arithmetic import gpu_arithmetic
 from raysim._core.interfaces import Dataset
@@ -99,21 +99,23 @@ class ServerSide:
 
 
 def work_on(
-    host: Host, progress: ServerWork, function: Callable[..., Any], *values: Any
+    worker: ClientWorker, progress: ServerWork, function: Callable[..., Any], *values: Any
 ) -> tuple[Any, ServerWork, list[float]] | None:
-    """Call ``function(side, *values)`` with a host's GPU.
+    """Call ``function(side, *values)`` with a worker's GPU.
 
     Returns:
         Its result on the CPU, the progress after it, and the examples for the clock; None if memory ran out.
     """
     counted: list[float] = []
-    side = ServerSide(lambda: host.modules, host.layout, host.dataset, progress, counted.append, host.device)
-    host.release()
-    autocast = host.network.autocast
-    host.network.autocast = False  # Execution.precision is for clients
+    side = ServerSide(
+        lambda: worker.modules, worker.layout, worker.dataset, progress, counted.append, worker.device
+    )
+    worker.release()
+    autocast = worker.network.autocast
+    worker.network.autocast = False  # Execution.precision is for clients
     try:
         with (
-            gpu_arithmetic(host.device, host.arithmetic),
+            gpu_arithmetic(worker.device, worker.arithmetic),
             global_generators.seeded(side.key("on the GPU")),
             torch.enable_grad(),
         ):
@@ -123,4 +125,4 @@ def work_on(
             raise
         return None
     finally:
-        host.network.autocast = autocast
+        worker.network.autocast = autocast

@@ -148,11 +148,11 @@ class Uplink:
             seen |= {f"{p}.row": row for p, row in enumerate(parts)}
         return seen
 
-    def count(self, answer: Partial, sends: bool) -> None:
+    def count(self, reply: Partial, sends: bool) -> None:
         """Note how much each client sent through the transforms, and whether clients keep rows."""
-        self._keeps |= answer.keeps
-        if sends and answer.bits_C is not None:
-            width = answer.width // 2 if self._over_senders else answer.width  # marks are not sent
+        self._keeps |= reply.keeps
+        if sends and reply.bits_C is not None:
+            width = reply.width // 2 if self._over_senders else reply.width  # marks are not sent
             self._rows += width // self.channel.P if self.channel.P else 0
             self._numbers += width
 

@@ -27,7 +27,7 @@ FAULTS = "a byte order mark, speakers' names, or headings that were taken for sp
 
 
 @on_driver
-def earlier_readings(data: Data) -> list[Dataset]:
+def legacy_readings(data: Data) -> list[Dataset]:
     """Return the data as the releases up to format 3 and as 0.4.0 read them, if they could; only for a text."""
     readings = []
     for read in (_read_up_to_format_3, _read_in_format_4) if type(data) is Text else ():

@@ -20,7 +20,7 @@ from tests.support.experiments import same
 from tests.support.plain import Calling, X, Y, assert_as_in_torch, assert_refused, by_hand, data, made, sim
 
 PRICES = X @ torch.arange(1.0, 7.0)
-FORMS = ["auto", "loop", "stacked"]
+BACKENDS = ["auto", "loop", "stacked"]
 
 
 def linear(outputs=3):
@@ -39,7 +39,7 @@ def half_squared(out, y):
 # ---- targets -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("form", [*FORMS, "inplace"])
+@pytest.mark.parametrize("form", [*BACKENDS, "inplace"])
 def test_outputs_and_targets_of_shape_n_train_as_in_torch(form):
     build = linear(1) if form == "inplace" else through(lambda out: out.squeeze(-1), 1)
     assert_as_in_torch(build, X, PRICES, half_squared, form=form)
@@ -63,7 +63,7 @@ def test_squared_error_does_not_broadcast():
         SquaredError().with_gradient(torch.randn(2, 1, 4), torch.randn(2, 4, 3))
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_squeeze_on_a_batch_of_one_example_is_refused(form):
     """squeeze() keeps the axis of two examples, but removes that of one."""
     flat = data(X[:58], PRICES[:58])
@@ -308,7 +308,7 @@ def test_losses_that_are_not_one_number_per_example_are_refused(kind):
     assert_refused(WRONG[kind][1], linear(), data(loss=Own(kind)))
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 @pytest.mark.parametrize("kind", FINE)
 def test_own_losses_train_as_in_torch(kind, form):
     assert_as_in_torch(linear(), given=Own(kind), form=form)
@@ -349,7 +349,7 @@ class Smoothed(CrossEntropy):
         return F.cross_entropy(out, y, reduction="none", label_smoothing=0.5)
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", BACKENDS)
 def test_a_subclass_with_another_loss_does_not_use_the_old_gradient(form):
     smooth = lambda out, y: F.cross_entropy(out, y, label_smoothing=0.5)
     assert_as_in_torch(linear(), loss=smooth, given=Smoothed(), form=form)
