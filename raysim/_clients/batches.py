@@ -1,7 +1,9 @@
-"""The examples that a stack of clients sees at each local step, gathered for all of them at once.
+"""Mini-batches for local training, gathered for several clients at once.
 
-Clients are ordered by decreasing number of steps, so the clients that still train at a step are the first of the stack,
+Clients are ordered by decreasing number of steps, so the clients that still train at a step are always the first ones,
 and no step is padded. A batch that is shorter than the others is padded with examples of weight zero.
+
+In shapes, C counts clients, K local steps, B the examples of a batch, and E epochs.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from raysim._core import streams
 from raysim._core.local_training import Local
 
 MASKS_AHEAD = 1 << 24
-"""Numbers of dropout's masks that a GPU keeps for later steps. Larger masks take longer than their launches anyway."""
+"""Most dropout mask elements that a GPU draws ahead for later steps. For larger masks, launch overhead is minor."""
 
 Positions = tuple[Tensor, Tensor]
 """Each client's positions in the training set, padded to the largest client, and which are real: [C, B] each."""
@@ -40,7 +42,7 @@ class ShardedSet:
         x: inputs of all clients, [n, ...].
         y: their labels or targets, [n, ...].
         shards: where each client's examples are.
-        augment: random change of a stack of inputs (x_CB, key_C) -> x_CB, or None.
+        augment: data augmentation of all clients' inputs, (x_CB, key_C) -> x_CB, or None.
     """
 
     x: Tensor
@@ -50,7 +52,7 @@ class ShardedSet:
     _x: Tensor | None = None
     _y: Tensor | None = None
     in_memory: ClassVar[bool] = True
-    """True if ``x`` is where clients train; otherwise batches are read (see ``examples_on_disk.py``)."""
+    """True if ``x`` is on the training device; otherwise batches are streamed (see ``examples_on_disk.py``)."""
     vast = False
     """True if clients may have too many examples to shuffle all of them in each round."""
 
@@ -71,9 +73,9 @@ class ShardedSet:
     def take(
         self, index: Tensor, keep: bool = False, then: Callable[[], Iterator[Tensor]] | None = None
     ) -> tuple[Tensor, Tensor]:
-        """Inputs and labels at ``index`` (one axis), in memory that the next call overwrites.
+        """Return inputs and labels at ``index`` (one axis), in a buffer that the next call overwrites.
 
-        Memory that all batches share stays in the cache.
+        Reusing one buffer for all batches keeps it in the processor's cache.
 
         Args:
             index: positions in the training set.
@@ -97,7 +99,7 @@ class Batches:
         local: steps, batch size and order.
         examples: the training set.
         ids_C: clients, ordered by decreasing number of steps.
-        key_C: their keys for this round. They stay on the CPU, which hashes them sooner than it starts a GPU's kernels.
+        key_C: their random keys for this round. They stay on the CPU, where hashing costs less than a GPU launch.
         width: pad every batch to this many examples; None for the largest batch here.
         keys: give each batch a random key, which network and objective take as the sign that clients train.
         draws: whether network or objective use the key, so that each step needs its own.
@@ -150,7 +152,7 @@ class Batches:
         self.trials = 1
         """Trials of a sweep that train on these batches one after the other."""
         self.postponed: list[Callable[[], None]] | None = None
-        """If set, a backend may return unfilled results, and leave here the job that fills them."""
+        """If set, a backend may defer its work: it returns unfilled tensors, and appends a function that fills them."""
         self.next: Callable[[], Batches | None] = lambda: None  # the next block's batches
 
     def _has_padding(self) -> bool:
@@ -161,12 +163,12 @@ class Batches:
 
     @property
     def reachable_C(self) -> np.ndarray:
-        """The number of examples from which each client's batches come."""
+        """The number of examples that each client's batches are drawn from, [C]."""
         sharing = self.examples.shards.sharing
         return self.size_C if sharing is None or self.full else np.full_like(self.size_C, sharing.examples)
 
     def part(self, a: int, b: int, width: int | None = None) -> Batches:
-        """The batches of clients a..b-1, with as many steps and examples as these need, or with this width."""
+        """Return the batches of clients a..b-1, trimmed to the steps and width that they need, or to ``width``."""
         part = copy.copy(self)
         part._fixed = part._step_keys = None
         everyone = (a, b) == (0, len(self.size_C))
@@ -192,7 +194,7 @@ class Batches:
         part._step_keys = None
         taken = slice(steps.start, steps.stop)
         part.steps, part.steps_C, part._fixed = len(steps), np.full_like(self.steps_C, len(steps)), None
-        if steps.start:  # or its steps would draw the same numbers as the round's first
+        if steps.start:  # otherwise these steps would reuse the random numbers of the round's first steps
             part.key_C = streams.key(self.key_C, "from step", steps.start)
         if not self.full:
             part.index_KCB = self.index_KCB[taken]
@@ -203,7 +205,7 @@ class Batches:
     def from_batch(
         self, local: Local, start_C: np.ndarray, first_C: np.ndarray, order_C: Tensor | None = None
     ) -> Batches:
-        """The same steps, from a later batch on.
+        """Return the same number of steps, with each client resuming after the batches that it has already had.
 
         Args:
             local: as for the class.
@@ -217,16 +219,16 @@ class Batches:
         else:
             index_KCB = torch.from_numpy(self._in_epochs(local, first_C, order_C) + start_C[:, None])
         later.index_KCB = index_KCB.to(self.index_KCB.device)
-        later.next = lambda: None  # the next block's places are not known yet
+        later.next = lambda: None  # the next block's resume positions are not known yet
         return later
 
     def reading(self, sequences: ExampleSequences) -> Batches:
-        """The same steps, for clients that share the training set and are at other places in their sequences."""
+        """Return the same steps for clients that share the training set, read from other example sequences."""
         other = copy.copy(self)
         other.sequences = sequences
         index_KCB = other._shared_index(sequences, padded=self.weight_CKB is not None)
         other.index_KCB = index_KCB.to(self.index_KCB.device)
-        other.next = lambda: None  # the next block's places are not known yet
+        other.next = lambda: None  # the next block's resume positions are not known yet
         return other
 
     def repeated(self, times: int) -> Batches:
@@ -249,42 +251,42 @@ class Batches:
     def _index(
         self, local: Local, start_C: np.ndarray, padded: bool, first_C: np.ndarray | None = None
     ) -> Tensor:
-        """Return the examples of every step, [K, C, B], and set their weights if batches are padded."""
+        """Return each step's indices into the training set, [K, C, B]; set ``weight_CKB`` if batches are padded."""
         device = self.examples.device
         batch = local.examples_per_step
         each = np.array([self.size_C, start_C, -(-self.size_C // (batch or 1))])[:, None, :, None]
         # For few numbers NumPy is several times as fast as torch. A GPU gets a single copy, and computes the rest.
         on_cpu = device.type == "cpu"
         size_1C1, start_1C1, per_epoch_1C1 = each if on_cpu else torch.from_numpy(each).to(device)
-        count: Any = np.arange if on_cpu else functools.partial(torch.arange, device=device)
-        step_K11 = count(1 if self.full else self.steps).reshape(-1, 1, 1)
+        arange: Any = np.arange if on_cpu else functools.partial(torch.arange, device=device)
+        step_K11 = arange(1 if self.full else self.steps).reshape(-1, 1, 1)
         # Positions in the epoch's order, and then in the client's data.
         batch_KC1 = step_K11
         if first_C is not None:
             batch_KC1 = step_K11 + (first_C if on_cpu else torch.from_numpy(first_C).to(device))[:, None]
-        place_KCB = batch_KC1 % per_epoch_1C1 * (batch or 0) + count(self.width)
+        position_KCB = batch_KC1 % per_epoch_1C1 * (batch or 0) + arange(self.width)
         if self.filled:  # every step has the same padding
-            place_KCB = place_KCB - place_KCB[..., :1]
+            position_KCB = position_KCB - position_KCB[..., :1]
         if batch and self.width > batch:  # only padding beyond the batch
-            place_KCB[..., batch:] = int(self.size_C.max())
-        chosen_KCB = place_KCB
+            position_KCB[..., batch:] = int(self.size_C.max())
+        chosen_KCB = position_KCB
         shuffles = local.shuffle and self.steps and not self.filled
         if batch and shuffles and self.examples.vast:
             epoch_KC1 = torch.as_tensor(step_K11 // per_epoch_1C1).cpu()
             key_KC1 = streams.key(self.key_C[:, None], "order", epoch_KC1).numpy()
-            within_KCB = np.minimum(torch.as_tensor(place_KCB).cpu().numpy(), each[0] - 1)
+            within_KCB = np.minimum(torch.as_tensor(position_KCB).cpu().numpy(), each[0] - 1)
             chosen_KCB = shuffled_at(within_KCB, each[0], key_KC1)
             chosen_KCB = chosen_KCB if on_cpu else torch.from_numpy(chosen_KCB).to(device)
         elif batch and shuffles:
             order_CEM = self._orders(batch, torch.as_tensor(size_1C1[0]))
             order_CEM = order_CEM.numpy() if on_cpu else order_CEM
-            client_1C1 = count(len(start_C)).reshape(1, -1, 1)
+            client_1C1 = arange(len(start_C)).reshape(1, -1, 1)
             epoch_KC1 = (step_K11 // per_epoch_1C1).clip(
                 max=order_CEM.shape[1] - 1
             )  # after a client's last step
-            chosen_KCB = order_CEM[client_1C1, epoch_KC1, place_KCB.clip(max=order_CEM.shape[2] - 1)]
+            chosen_KCB = order_CEM[client_1C1, epoch_KC1, position_KCB.clip(max=order_CEM.shape[2] - 1)]
         if padded:
-            valid_KCB = place_KCB < size_1C1
+            valid_KCB = position_KCB < size_1C1
             valid_CKB = torch.as_tensor(valid_KCB).transpose(0, 1).contiguous()
             self.weight_CKB = (valid_CKB / valid_CKB.sum(-1, keepdim=True)).to(torch.float32)
             chosen_KCB = chosen_KCB * valid_KCB
@@ -314,15 +316,15 @@ class Batches:
     def _in_epochs(self, local: Local, first_C: np.ndarray, order_C: Tensor) -> np.ndarray:
         """Return the positions of every step's examples in their client's data, [K, C, B]; 0 for padding.
 
-        Only these places of the orders are computed, so neither time nor memory grows with a client's data.
+        Only these entries of the permutations are computed, so neither time nor memory grows with a client's data.
         """
         size_C1 = self.size_C[:, None]
         batch_C1 = np.minimum(size_C1, local.examples_per_step or size_C1)
         column_B = np.arange(self.width)
         step_KC1 = np.arange(self.steps)[:, None, None] + first_C[:, None]
-        epoch_KCB, place_KCB = np.divmod(step_KC1 * batch_C1 + column_B, size_C1)
+        epoch_KCB, position_KCB = np.divmod(step_KC1 * batch_C1 + column_B, size_C1)
         key_KCB = streams.key(order_C[:, None], "order", torch.from_numpy(epoch_KCB))
-        return shuffled_at(place_KCB, size_C1, key_KCB.numpy()) * (column_B < batch_C1)
+        return shuffled_at(position_KCB, size_C1, key_KCB.numpy()) * (column_B < batch_C1)
 
     def _orders(self, batch: int, size_C1: Tensor) -> Tensor:
         """Return the order of each client's examples in each epoch, [C, E, M], followed by positions beyond them."""
@@ -331,14 +333,14 @@ class Batches:
         shortest = int(self.size_C.min())
         epochs = int(((self.steps_C - 1) // -(-self.size_C // batch)).max()) + 1
         key_CE = streams.key(self.key_C[:, None], "order", torch.arange(epochs))
-        draw = streams.bits(key_CE.to(device), longest)  # a client's draws do not depend on its stack
+        draw = streams.bits(key_CE.to(device), longest)  # a client's draws do not depend on the other clients
         if shortest != longest:
             beyond = torch.arange(longest, device=device) >= size_C1[:, None]
             draw.masked_fill_(beyond, torch.iinfo(torch.int64).max)
         return torch.argsort(draw, dim=-1, stable=True)
 
     def active(self, step: int) -> int:
-        """Number of clients that train at ``step``: the first ones."""
+        """Return how many clients still train at ``step``; they are the first in the order of clients."""
         if len(self.steps_C) and self.steps_C[-1] > step:
             return len(self.steps_C)
         return int(np.searchsorted(-self.steps_C, -step, side="left"))
@@ -369,7 +371,7 @@ class Batches:
         return batch
 
     def _keys_at(self, step: int, rows: int) -> Tensor:
-        """Return the keys of the first clients in a step, on the device of their examples."""
+        """Return the random keys of the first ``rows`` clients in a step, on the device of their examples."""
         if self.examples.device.type != "cpu":
             return self.step_keys.of_first(step, rows)
         if self.draws or self.augment:
@@ -378,12 +380,12 @@ class Batches:
 
     @property
     def step_keys(self) -> StepKeys:
-        """The keys of all steps on a GPU."""
+        """The random keys of all steps, for training on a GPU."""
         if self._step_keys is None or self._step_keys.key_C is not self.key_C:
             device = self.examples.device
-            # A number takes 21 bytes while it is drawn.
-            room = min(MASKS_AHEAD, (gpu_memory.usable(device) or 0) // 256)
-            self._step_keys = StepKeys(self.key_C, self.steps_C.tolist(), device, room)
+            # A mask element takes 21 bytes while it is drawn.
+            capacity = min(MASKS_AHEAD, (gpu_memory.usable(device) or 0) // 256)
+            self._step_keys = StepKeys(self.key_C, self.steps_C.tolist(), device, capacity)
         return self._step_keys
 
     def _next_examples(self, step: int) -> Iterator[Tensor]:
@@ -396,6 +398,7 @@ class Batches:
             step = 0
 
     def _gather(self, index_CB: Tensor, rows: int, step: int, keep: bool) -> Batch:
+        """Gather the examples at ``index_CB`` into a ``Batch``, with the padding weights of this step."""
         flat = index_CB.reshape(-1)
         shape = index_CB.shape
         x, y = self.examples.take(flat, keep, lambda: self._next_examples(step + 1))
@@ -406,7 +409,7 @@ class Batches:
 
 
 def own_positions(shards: Shards, ids_C: np.ndarray, sequences: ExampleSequences | None = None) -> Positions:
-    """Return the positions of all examples of each client.
+    """Return the training-set indices of each client's examples, and a mask that is False for padding, [C, B] each.
 
     Args:
         shards: the clients' examples.
@@ -419,9 +422,9 @@ def own_positions(shards: Shards, ids_C: np.ndarray, sequences: ExampleSequences
         return index_CB, torch.ones_like(index_CB, dtype=torch.bool)
     start = torch.from_numpy(shards.start_N[ids_C])[:, None]
     size = torch.from_numpy(shards.sizes_N[ids_C])[:, None]
-    place = torch.arange(int(size.max()))
-    valid_CB = place < size
-    return start + torch.where(valid_CB, place, 0), valid_CB
+    offset = torch.arange(int(size.max()))
+    valid_CB = offset < size
+    return start + torch.where(valid_CB, offset, 0), valid_CB
 
 
 def whole(
@@ -438,9 +441,9 @@ def whole(
         shards: the clients' examples; None for those that they train on.
         sequences: see ``own_positions``.
     """
-    place_CB, valid_CB = own_positions(shards or examples.shards, ids_C, sequences)
-    # A last client without examples would be at one past the last.
-    x, y = examples.at(place_CB.clamp_(max=len(examples.y) - 1))
+    index_CB, valid_CB = own_positions(shards or examples.shards, ids_C, sequences)
+    # A last client without examples would index one past the end of the training set.
+    x, y = examples.at(index_CB.clamp_(max=len(examples.y) - 1))
     if bool(valid_CB.all()):
         return Batch(x, y)
     return Batch(x, y, (valid_CB / valid_CB.sum(-1, keepdim=True)).to(x.device, torch.float32))

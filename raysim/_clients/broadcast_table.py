@@ -1,4 +1,4 @@
-"""Tables: rows that the server sends, of which each client receives one."""
+"""Tables of vectors that the server broadcasts, from which each client receives one row."""
 
 from __future__ import annotations
 

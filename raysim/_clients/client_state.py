@@ -1,4 +1,4 @@
-"""The rows that a block's clients keep from round to round."""
+"""Per-client state that persists across rounds, such as control variates: named tensors with a row for each client."""
 
 from __future__ import annotations
 
@@ -52,12 +52,14 @@ class ClientState:
         return self._out[name][0]
 
     def _locate(self, name: str, fill_P: Tensor) -> Tensor | ScatteredRows:
+        """Return rows ``name``, as references into the store where Numba kernels can use them without a copy."""
         needs_copy = self._borrow or self._before is not None or self._store.device.type != "cpu"
         if needs_copy or name in self._out or not suits_loops(fill_P):
             return self.rows(name, fill_P)
         return self._store.locate(self._ids_C, name, fill_P)
 
     def _add(self, name: str, change_CP: Tensor) -> None:
+        """Add ``change_CP`` to rows ``name``, which start as zeros."""
         rows_CP = (
             self.rows(name) if name in self._out else self._locate(name, large_vectors.zeros(change_CP[0]))
         )
@@ -66,6 +68,7 @@ class ClientState:
 
     @contextlib.contextmanager
     def _undo_changes(self, skips_C: Tensor) -> Iterator[None]:
+        """On exit, restore the rows of the clients in ``skips_C``, bool [C], to their values on entry."""
         self._before = before = {name: rows.clone() for name, (rows, _) in self._out.items()}
         yield
         self._before = None
@@ -78,11 +81,13 @@ class ClientState:
 
     def holds(self, rows: Tensor, name: str | None = None) -> bool:
         """Return whether this tensor is one that ``rows`` returned, under this name or any."""
-        return any(rows is kept and name in (None, own) for own, (kept, _) in self._out.items())
+        return any(
+            rows is returned and name in (None, row_name) for row_name, (returned, _) in self._out.items()
+        )
 
     @property
     def numbers(self) -> int:
-        """Numbers in the rows that ``rows`` has returned so far."""
+        """Total number of elements in the tensors that ``rows`` has returned so far."""
         return sum(rows.numel() for rows, _ in self._out.values())
 
     def handed_out(self) -> list[Tensor]:
@@ -111,10 +116,10 @@ def read_kept(state: ClientState, name: str, fill_P: Tensor) -> Tensor | Scatter
 
 
 def add_to_kept(state: ClientState, name: str, change_CP: Tensor) -> None:
-    """Add to kept rows that start as zeros, without a copy if possible."""
+    """Add ``change_CP`` to the clients' persistent rows ``name``, which start as zeros; without a copy if possible."""
     state._add(name, change_CP)
 
 
 def undo_changes(state: ClientState, skips_C: Tensor) -> contextlib.AbstractContextManager[None]:
-    """Return a context at whose end some clients, bool [C], have their rows from before it."""
+    """Return a context that, on exit, restores the state of the clients in ``skips_C``, bool [C]."""
     return state._undo_changes(skips_C)

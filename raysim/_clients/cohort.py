@@ -1,7 +1,8 @@
-"""The clients' side of a rule: a block of clients, wherever they run.
+"""The API that a rule's client function uses to train, and to compute gradients, for a block of clients at once.
 
 A rule's client function receives a ``Cohort`` and the shared values that the rule passed, and returns a row for each
-client, [C, P]. raysim's own do not write to shared tensors; the user's get copies.
+client, [C, P], where C counts the block's clients and P the shared parameters. Built-in client functions do not write
+to shared tensors; user-defined ones get copies.
 """
 
 from __future__ import annotations
@@ -94,9 +95,9 @@ class Cohort:
         begin: first of the block's clients in the plan.
         end: one past the last.
         measure: only measure, without changing the rows that clients keep.
-        begun_S: see ``Exchange.statistics_S``.
-        state: the rows that they keep; None for those under their ids.
-        exchange: see ``Exchange.number``. Private gradients have other noise in each.
+        begun_S: the global model's running statistics; see ``Exchange.statistics_S``.
+        state: the clients' persistent state; None for the worker's, looked up by their ids.
+        exchange: see ``Exchange.number``. DP-SGD draws new noise in each exchange.
         latest_S: see ``Exchange.latest_S``.
 
     Attributes:
@@ -142,10 +143,10 @@ class Cohort:
         self._sampler: Sampler | None = None
         self.reports: dict[str, Tensor] = {}
         self.bits_C: Tensor | None = None  # set by client functions that encode their own messages
-        self._step_losses: Tensor  # sum and count, over steps of which a rule takes gradients
+        self._step_losses: Tensor  # [2, C]: sum and count of losses in the steps given to ``gradient``
         self._steps_seen: set[int] = set()
         self._trains = self._declared = False
-        self._part = ""  # names the training in progress in keys, unless it begins the round's steps
+        self._part = ""  # suffix for random keys that names the current phase or later range of steps
         self._deliveries: list[Callable[[tuple[Tensor, ...]], Any]] = []
 
     def __len__(self) -> int:
@@ -153,7 +154,7 @@ class Cohort:
 
     @functools.cached_property
     def running(self) -> BlockStatistics:
-        """Follows the running statistics of batch normalisation in this exchange."""
+        """Tracks the running statistics of batch normalisation in this exchange."""
         return BlockStatistics(self.layout, self.state, self._begun_S, self._latest_S)
 
     @property
@@ -283,23 +284,25 @@ class Cohort:
             raise ConfigError(ONE_STEP_SIZE.format("This rule"))
 
     def _local_step(self, phase: Phase | None = None) -> LocalStep:
-        """The step of ``Local``, with the learning rates of these clients."""
+        """Build the local step that ``Local`` describes, with these clients' learning rates for the round or phase."""
         local = self.worker.local
         plan = self.plan
         version_C = self.tasks.version_C
         rate = local.optimizer.lr
         layers = self._by_layer
         step = LocalStep.of(local, plan.lr, self.device)
-        several = layers is not None and not layers.one_step_size
+        has_layer_lrs = layers is not None and not layers.one_step_size
         by_version = version_C is not None and isinstance(rate, Schedule)
-        if not len(self) or not (several or by_version or counts_steps(rate)):
+        if not len(self) or not (has_layer_lrs or by_version or counts_steps(rate)):
             return step
         steps_C = self.steps_C if phase is None else phase.steps_of(self.worker, self.ids_C)
         stretch = self.worker.examples.shards.stretch(local, plan.pace)
         round_C = np.full(len(self), self.round) if version_C is None else version_C
-        if layers and several:  # the factors are the learning rates themselves, since any of these may be 0
-            sizes_CKG = stretch.of_clients([g.optimizer.lr for g in layers.groups], round_C, steps_C)
-            return replace(step, lr=1.0, factor_CKG=sizes_CKG * [g.lr_factor for g in layers.groups])
+        if (
+            layers and has_layer_lrs
+        ):  # the factors are the learning rates themselves, since any of these may be 0
+            lr_CKG = stretch.of_clients([g.optimizer.lr for g in layers.groups], round_C, steps_C)
+            return replace(step, lr=1.0, factor_CKG=lr_CKG * [g.lr_factor for g in layers.groups])
         if version_C is not None:
             means = {round: stretch.mean(rate, round) for round in set(version_C.tolist())}
             step = replace(step, lr=coefficient(np.array([means[r] for r in version_C]), self.device))
@@ -331,6 +334,7 @@ class Cohort:
         return self._key_on_cpu(purpose).to(self.device)
 
     def _key_on_cpu(self, purpose: str) -> Tensor:
+        """As ``key``, but on the CPU. Each phase or later range of steps has other keys."""
         purpose = f"{purpose}{self._part}" if self._part else purpose
         return self.worker.keys_on_cpu(self.round, self.ids_C, self.tasks, purpose)
 
@@ -405,7 +409,7 @@ class Cohort:
             term: as for ``train``.
             lr: as for ``train``.
             optimizer: as for ``train``.
-            weight_C: return the sum of the rows with these weights, [P]. The engine passes them to client functions
+            weight_C: return the sum of the rows with these weights, [P]. raysim passes them to client functions
                 that have this keyword too.
             steps: as for ``train``.
             only: as for ``train``.
@@ -424,7 +428,7 @@ class Cohort:
         ):
             start = start.clone()  # the result of the last training, which this one overwrites
         if weight_C is not None and self.layout.plain and where is None:
-            if part is None and not self.steps_C[0]:  # the first takes the most
+            if part is None and not self.steps_C[0]:  # the first client has the most steps
                 return weight_C.new_zeros(self.P)
             models = Models(start, self._row_of(start)) if isinstance(start, Table) else start
             return self._train(models, step, change=True, weight_C=weight_C, part=part)
@@ -444,7 +448,10 @@ class Cohort:
         part: Phase | range | None = None,
         where: Tensor | np.ndarray | None = None,
     ) -> Tensor:
-        """Train whole models, in the worker's buffer or in ``into``, and report; see ``LocalTraining``."""
+        """Train full models in the worker's buffer or in ``into``, and record work and metrics.
+
+        ``LocalTraining`` describes the arguments.
+        """
         worker = self.worker
         local = self.worker.local
         optimizer = step.optimizer
@@ -457,7 +464,7 @@ class Cohort:
             phase.require_targets(worker, has_loss=step.loss is not None)
             self._part = f" in phase {len(self.work.extra)} of exchange {self.exchange}"
         batches = self._batches_of(phase) if phase else self.batches(0, len(self))
-        if step.loss or (needs_loss(optimizer) and has_own_code(optimizer)):  # they may draw from keys
+        if step.loss or (needs_loss(optimizer) and has_own_code(optimizer)):  # these may need random keys
             batches.key_C = batches.key_C if phase else worker.keys_on_cpu(self.round, self.ids_C, self.tasks)
             batches.keys = batches.draws = True
         if steps is not None:
@@ -507,17 +514,22 @@ class Cohort:
         return x_CP if total_P is None else total_P
 
     def _memory_to_train_in(self, is_summed: bool) -> Tensor:
-        """Return the worker's buffer, unless the user's function may keep the result, or its one row becomes a sum."""
+        """Return memory to train in, [C, P]: the worker's reused buffer, unless the result must outlive the call.
+
+        It must if a user-defined client function may keep it, or if a single row becomes the weighted sum in place.
+        """
         if self.own or (is_summed and len(self) == 1):
             return large_vectors.empty(torch.empty(0, device=self.device), (len(self), self.worker.network.P))
         return self.worker.buffer(len(self))
 
     def _find_skipping_clients(self, where: Tensor | np.ndarray | None) -> np.ndarray | None:
+        """Return the clients that ``where`` leaves out, bool [C]; None without it. Asynchronous rules are rejected."""
         if where is not None:
             require_waiting(self.tasks)
         return skipping_clients(where, len(self))
 
     def _with_loss(self, step: LocalStep, loss: RuleLoss | None) -> LocalStep:
+        """Return the step with the rule's loss bound to this block; unchanged if ``loss`` is None."""
         if loss is None:
             return step
         self.work.evaluates = True
@@ -538,27 +550,28 @@ class Cohort:
         return replace(step, frozen=frozen_columns(self.worker.network, self.worker.local, only))
 
     def _batches_of(self, phase: Phase) -> Batches:
+        """Return the batches of a training phase; under DP-SGD, Poisson batches unless the rule gave the examples."""
         steps_C = phase.steps_of(self.worker, self.ids_C)
         key_C = self._key_on_cpu("batches")
         if phase.given is None and (sequences := self.sequences(self._part, phase.local, steps_C)):
             return phase.batches(self.worker, self.ids_C, key_C, sequences=sequences)
         if (
             self.worker.local.privacy is None or phase.given is not None
-        ):  # given examples are no client's secret
+        ):  # examples that the rule gave are not private
             return phase.batches(self.worker, self.ids_C, key_C, self._place_in(phase, steps_C))
         lots = self.batches(0, len(self))
         assert isinstance(lots, Lots)
         return Lots(lots.sampler, lots.place_C, steps_C, key_C)
 
     def _place_in(self, phase: Phase, steps_C: np.ndarray) -> tuple[np.ndarray, Tensor | None]:
-        """Return the batches that each client has had in a phase, and the keys of its orders; see ``from_batch``."""
+        """Return how many batches each client has already had in a phase, and its shuffle key; see ``from_batch``."""
         if not phase.local.shuffles_across_rounds:
             return self.round * steps_C, None
         first_C = steps_before(self.state, np.full(len(self), self.round), steps_C, self.device, self._part)
         return first_C, order_keys(self.seed, self.ids_C, self._part)
 
     def _require_steps(self, steps: range) -> None:
-        """Refuse a part of the round's steps that cannot be taken alone."""
+        """Raise ConfigError unless this range of the round's steps can be taken separately by all clients."""
         if self.local.train or self.local.head_steps:
             field = "train" if self.local.train else "head_steps"
             raise ConfigError(
@@ -581,7 +594,7 @@ class Cohort:
     def _step(
         self, optimizer: Optimizer | None, lr: float | None, term: Term | None, pull: Pull | None = None
     ) -> LocalStep:
-        """The round's local step, with the rule's own optimiser, learning rate, term and pull."""
+        """Return the round's local step, with the optimiser, learning rate, term and pull that the rule gives."""
         if optimizer is None and lr is None and term is None and pull is None:
             return self.step
         term, pull = self.layout.spread(optimizer, term, pull)
@@ -629,7 +642,7 @@ class Cohort:
 
     @property
     def _has_regular_rounds(self) -> bool:
-        """True if the round's number tells how many examples these clients have read."""
+        """True if the round number alone determines how many examples these clients have read."""
         return self.tasks.steps_C is None and self.tasks.round_C is None
 
     def sequences(
@@ -638,7 +651,7 @@ class Cohort:
         """What these clients read from the start of the round; None unless they share the training set.
 
         Args:
-            purpose: names a training with epochs of its own.
+            purpose: names a training phase, which counts its epochs separately.
             local: its settings, if not those of the experiment.
             steps_C: its steps, if not those of the round.
         """
@@ -661,7 +674,7 @@ class Cohort:
         return self._optimizer_state(self.step, None)
 
     def _optimizer_state(self, step: LocalStep, start: Tensor | Models | None) -> dict[str, Tensor]:
-        """Return the kept state. That of a new client begins at ``start``, or else at the initial model."""
+        """Return the persistent optimiser state; a new client's is initialised at ``start`` or the initial model."""
         network = self.worker.network
         optimizers = (
             [self.step.optimizer]
@@ -750,12 +763,12 @@ class Cohort:
             self._count_step(step, loss_C, again, passes, skips_C)
         elif not again:
             self._count_pass(passes, skips_C)
-        # Padding copies, as it must: the backend overwrites its gradient in the next call.
+        # F.pad makes a copy, which is needed: the backend overwrites its gradient in the next call.
         shared_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
         return shared_CP if weight_C is None else weighted_sum(shared_CP, weight_C)
 
     def _direct_gradient(self, at: Tensor, weight_C: Tensor | None, augment: bool) -> Tensor | None:
-        """Return the gradients on all examples if the backend needs no padding or no rows for them; else None."""
+        """Return full-data gradients by a shortcut that avoids padding or per-client rows; None if there is none."""
         if not self.layout.plain:
             return None
         backend = self.worker.backend
@@ -770,6 +783,7 @@ class Cohort:
         return backend.total_gradient(at, replace(self._all_examples(augment), normalises=True), weight_C)
 
     def _all_examples(self, augment: bool = False) -> Batch:
+        """Return all training examples of each client as one padded batch, augmented if asked."""
         batch = whole(self.worker.examples, self.ids_C, sequences=self.sequences())
         change = self.worker.examples.augment
         if change is None or not augment:
@@ -777,6 +791,7 @@ class Cohort:
         return replace(batch, x_CB=change(batch.x_CB, self.key("augment")))
 
     def _count_pass(self, passes: float, skips_C: np.ndarray | None) -> None:
+        """Count ``passes`` forward and backward passes over all of each client's examples, for simulated time."""
         self.work.passes += passes
         if self.own and passes:
             self.own.skipped.in_pass(passes, skips_C)
@@ -892,12 +907,13 @@ class Cohort:
         self._declared = True
 
     def _by_hand(self) -> None:
+        """Note that the rule computes with raw data or modules, which causes a warning unless it calls ``count``."""
         self.work.evaluates = True
         if not self._declared:
             self.work.uncounted = UNCOUNTED
 
     def _require_unprotected(self, what: str) -> None:
-        """Refuse to use examples outside private gradients, unless the simulator only measures."""
+        """Raise ConfigError under DP-SGD, which would not protect ``what``, unless this exchange only measures."""
         if self.worker.local.privacy is not None and not self.measure:
             raise ConfigError(UNPROTECTED.format(what))
 
@@ -957,6 +973,6 @@ class Cohort:
         self.reports[name] = value_C
 
     def _whole(self, at: Tensor) -> Tensor:
-        """Return whole models, including personal layers, [C, P]."""
+        """Return each client's full model at ``at``, including its personal layers, [C, P]."""
         at = self.layout.whole(self.running.fill_missing(at), self.state)
         return at.expand(len(self), -1).contiguous() if at.dim() == 1 else at

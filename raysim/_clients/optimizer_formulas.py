@@ -21,14 +21,14 @@ def declares(optimizer: Optimizer, method: str) -> bool:
 
     It does not where a subclass overrides the step and inherits the shortcut.
     """
-    for own in map(vars, type(optimizer).__mro__):
-        if method in own or "init" in own or "update" in own or "step" in own:
-            return method in own
+    for attributes in map(vars, type(optimizer).__mro__):
+        if method in attributes or "init" in attributes or "update" in attributes or "step" in attributes:
+            return method in attributes
     return False
 
 
 def by_coordinate(optimizer: Optimizer, device: torch.device | str = "cpu") -> bool:
-    """Return whether an optimiser is known to treat each number of a row on its own, as all formulas do."""
+    """Return whether an optimiser is known to update each parameter independently, as all formulas do."""
     if type(optimizer).formula is Optimizer.formula or not declares(optimizer, "formula"):
         return False
     return optimizer.formula(optimizer.init(torch.zeros(1, 1, device=device)), 1.0) is not None
@@ -64,18 +64,18 @@ def is_plain(optimizer: Optimizer) -> bool:
 
 
 def as_sgd(optimizer: Optimizer) -> Velocity | None:
-    """The step as SGD with heavy-ball or Nesterov momentum, and weight decay; None for any other step."""
+    """Return the optimiser's step as SGD with heavy-ball or Nesterov momentum and weight decay; None if it is not."""
     if needs_loss(optimizer):
         return None
     if type(optimizer).formula is Optimizer.formula or not declares(optimizer, "formula"):
         return _infer_sgd(optimizer)
     formula = optimizer.formula(optimizer.init(torch.zeros(1, 1)), 1.0)
-    backends = ((0.0, 1.0), (1.0, getattr(formula, "momentum", None)))
-    return formula if isinstance(formula, Velocity) and formula[1:3] in backends else None
+    sgd_coefficients = ((0.0, 1.0), (1.0, getattr(formula, "momentum", None)))
+    return formula if isinstance(formula, Velocity) and formula[1:3] in sgd_coefficients else None
 
 
 def _infer_sgd(optimizer: Optimizer) -> Velocity | None:
-    """``as_sgd`` for an optimiser without a formula: plain SGD, or SGD with its fields, if the steps agree."""
+    """Infer ``as_sgd`` by trial steps: test plain SGD, then SGD with the optimiser's momentum and weight decay."""
     fields = (getattr(optimizer, name, 0.0) for name in ("momentum", "nesterov", "weight_decay"))
     momentum, nesterov, decay = (value if isinstance(value, (float, int)) else 0.0 for value in fields)
     ahead = (1.0, momentum) if nesterov else (0.0, 1.0)
@@ -83,7 +83,7 @@ def _infer_sgd(optimizer: Optimizer) -> Velocity | None:
 
 
 def _agrees(optimizer: Optimizer, formula: Velocity) -> bool:
-    """Return whether three steps of the optimiser are those of the formula, in two dimensions."""
+    """Return whether the optimiser and the formula give the same result after three steps on two parameters."""
     x_12, lr = torch.tensor([[3.0, 1.0]]), 0.5
     state, expected_12, v_12 = initial_state(optimizer, x_12), x_12.clone(), torch.zeros_like(x_12)
     for gradient in ([1.0, 0.0], [-2.0, 0.25], [0.5, -1.0]):

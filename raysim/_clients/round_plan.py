@@ -1,9 +1,11 @@
-"""The cohort of a round, its order and its blocks: the units of training, of summation and of the work of actors.
+"""Orders a round's clients and divides them into blocks, the units of training, summation and assignment to actors.
 
 On CPUs blocks depend on the experiment alone, so results are bit-identical on any number of actors. On GPUs small
 blocks take almost as long as large ones, so each actor gets its share of the round in as few blocks as possible, and
 results are bit-identical only for the same number of actors. With ``execution.block``, the blocks are those of that
 size on any number of actors, also on GPUs. A run records the size of its blocks, and resumes with it.
+
+A share is one of the equal parts into which a round is divided first: one for each GPU actor, otherwise a single one.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from raysim._core.local_training import Local
 from raysim._core.plugin import at_round, counts_steps
 
 SIMILAR_WORK = 1.25
-"""Clients whose work differs by less than this factor may trade places between shares."""
+"""Clients whose work differs by less than this factor may be swapped between shares."""
 
 
 class IndexVectors(Sequence[np.ndarray]):
@@ -85,7 +87,7 @@ class Shards:
 
     @functools.cached_property
     def _distinct(self) -> tuple[np.ndarray, np.ndarray]:
-        """The sizes that clients have, and how many have each."""
+        """The distinct non-zero numbers of examples that clients have, and how many clients have each."""
         return np.unique(self.sizes_N[self.sizes_N > 0], return_counts=True)
 
     def stretch(self, local: Local, pace: float = 1.0) -> Stretch:
@@ -106,7 +108,7 @@ class Shards:
 
 @dataclass(frozen=True)
 class Tasks:
-    """Differences between the clients of an exchange besides their data: an array [C] each, or None if they are equal.
+    """Per-client settings that override the plan's in an exchange: an array [C] each, or None for no override.
 
     Args:
         steps_C: local steps; None for those of ``Local``.
@@ -121,14 +123,14 @@ class Tasks:
     version_C: np.ndarray | None = None
 
     def of(self, chosen: np.ndarray | slice) -> Tasks:
-        """The tasks of some of the clients."""
+        """Return the overrides of the chosen clients."""
         if self is ALIKE:
             return self
         arrays = (self.steps_C, self.round_C, self.start_C, self.version_C)
         return Tasks(*(None if array is None else array[chosen] for array in arrays))
 
     def rounds(self, round: int, clients: int) -> np.ndarray:
-        """Return the round whose random draws each of so many clients uses in a plan of this round, [C]."""
+        """Return the round whose random draws each client uses, [C]; ``round`` unless ``round_C`` overrides it."""
         return np.full(clients, round) if self.round_C is None else self.round_C
 
 
@@ -151,9 +153,9 @@ class RoundPlan:
         lr: learning rate of local training in this round; the mean, if it changes from step to step.
         tasks: other differences between the clients.
         uniform: whether the cohort is a sample of fixed size in which all clients were equally likely to be.
-        shares: number of equal shares of the work (see ``blocks.shares_of``).
+        shares: number of equal shares of the work (see ``block_size.shares_of``).
         neighbours: whether blocks hold consecutive clients, ordered by work only inside.
-        pace: share of the working clients that finish in a round; schedules by step advance by so much of a round.
+        pace: fraction of the working clients that finish in a round; per-step schedules advance by this fraction.
         expected: mean size of a Poisson sample whose size stays secret (see ``hidden_cohort_size.py``); otherwise 0.
         data_round: the round whose training data a measurement uses (see ``Dataset.from_round``); None for ``round``.
         attack_turns: for asynchronous rules, the rounds at which attacks begin or end.
@@ -188,7 +190,7 @@ class RoundPlan:
         return any(round in rounds for round in begun)
 
     def after(self, done: int) -> RoundPlan:
-        """Return the plan of a measurement after so many rounds, with the training data of the last one."""
+        """Return the plan of a measurement after ``done`` rounds, with the training data of the last one."""
         return replace(self, data_round=max(0, done - 1))
 
     def part(self, begin: int, end: int) -> RoundPlan:
@@ -208,8 +210,8 @@ class RoundPlan:
         largest = int(np.diff(self.bounds).max())
         by_work = np.argsort(_split_cohort(len(chosen_C), largest, self.shares, self.neighbours)[0])
         order = by_work[chosen_C[by_work]]
-        place, bounds = _split_cohort(len(order), largest, self.shares, self.neighbours)
-        order, blocks = order[place], len(bounds) - 1
+        positions, bounds = _split_cohort(len(order), largest, self.shares, self.neighbours)
+        order, blocks = order[positions], len(bounds) - 1
         if steps_C is not None:  # neighbours from two blocks may now share one
             order = order[np.lexsort((-steps_C[order], np.repeat(np.arange(blocks), np.diff(bounds))))]
         ids, weight, tasks = self.ids_C[order], self.weight_C[order], self.tasks.of(order)
@@ -221,14 +223,14 @@ class RoundPlan:
 
 
 def cohort_ids(seed: int, round: int, number: int, size: int) -> np.ndarray:
-    """``size`` of ``number`` clients, uniform without replacement."""
+    """Sample the ids of ``size`` out of ``number`` clients for a round, uniformly without replacement."""
     if size == number:
         return np.arange(number)
     return streams.choice(streams.key(seed, round, "cohort"), number, size).numpy()
 
 
 def number_of_blocks(clients: int, block: int, shares: int = 1) -> int:
-    """Return the number of blocks for some clients, the same in each share.
+    """Return the total number of blocks for a cohort, such that all shares have equally many.
 
     Args:
         clients: number of clients, at least one.
@@ -240,12 +242,12 @@ def number_of_blocks(clients: int, block: int, shares: int = 1) -> int:
 
 
 def _split_cohort(number: int, block: int, shares: int, neighbours: bool) -> tuple[np.ndarray, np.ndarray]:
-    """Divide clients into blocks. They come sorted by work, or are neighbours, which stay in their order.
+    """Divide clients into blocks. They are given sorted by work; with ``neighbours`` their order is preserved.
 
     They are dealt to the shares in snake order, so that the shares are equal in size and in work.
 
     Returns:
-        Their places in that order, block after block; and the start of each block, followed by their number.
+        Indices into the given order, block after block; and the start of each block, followed by the number of clients.
     """
     if number == 0:
         return np.arange(0), np.zeros(2, np.int64)
@@ -261,17 +263,20 @@ def _split_cohort(number: int, block: int, shares: int, neighbours: bool) -> tup
 
 
 def _snake_order(number: int, shares: int) -> np.ndarray:
-    """Return the share of each of so many clients. Those left over are spread, since neighbours share a GPU."""
+    """Deal clients to shares in snake order (0, 1, 2, 2, 1, 0, ...), and return each client's share, [C].
+
+    The clients left over are spread apart, since adjacent actors use the same GPU.
+    """
     turns, left = divmod(number, shares)
     dealt = [np.arange(shares)] * turns + [np.arange(left) * shares // max(left, 1)]
     return np.concatenate([turn[::-1] if k % 2 else turn for k, turn in enumerate(dealt)])
 
 
 def _keep_at_home(ids_C: np.ndarray, work_C: np.ndarray, shares: int) -> np.ndarray:
-    """Return the places of ``_split_cohort``, with as many clients as possible in the share of their id mod shares.
+    """Return an order like that of ``_split_cohort``, with as many clients as possible in share ``id % shares``.
 
-    Clients only trade places with others of similar work, so the shares stay as even. Since a client's home is fixed,
-    the rows that it keeps seldom move, and the result does not depend on earlier rounds.
+    Clients are only swapped with others of similar work, so the shares stay balanced. Since a client's preferred share
+    is fixed, its persistent state seldom moves between workers, and the result does not depend on earlier rounds.
 
     Args:
         ids_C: the clients, by decreasing work.
@@ -321,16 +326,16 @@ def plan_round(
     exchange messages with the clients next to them. With ``homes``, each client stays in one share if it can.
     """
     sizes = shards.sizes_N[ids]
-    place, bounds = _split_cohort(len(ids), block, shares, neighbours)
-    keys = [ids, -sizes]  # the last decides first
-    if tasks.steps_C is not None:  # other numbers of steps never fall with the size
+    positions, bounds = _split_cohort(len(ids), block, shares, neighbours)
+    keys = [ids, -sizes]  # np.lexsort sorts by the last key first
+    if tasks.steps_C is not None:  # without overrides, sorting by size also sorts by steps
         keys.append(-tasks.steps_C)
     if neighbours:
         keys.append(np.repeat(np.arange(len(bounds) - 1), np.diff(bounds)))
     by_work = np.lexsort(keys)
     if homes and shares > 1 and not neighbours and len(ids):
-        place = _keep_at_home(ids[by_work], local.work_of(sizes, tasks.steps_C)[by_work], shares)
-    order = by_work[place]
+        positions = _keep_at_home(ids[by_work], local.work_of(sizes, tasks.steps_C)[by_work], shares)
+    order = by_work[positions]
     ids, sizes = ids[order], sizes[order]
     lr, blocks = lr_of_round(local, shards, round, pace), len(bounds) - 1
     weight = sizes.astype(np.float64)
@@ -363,8 +368,8 @@ def plan_tasks(
     assert tasks.start_C is not None
     sizes = shards.sizes_N[ids]
     steps = local.steps_of(sizes) if tasks.steps_C is None else tasks.steps_C
-    place, bounds = _split_cohort(len(ids), block, shares, neighbours=False)
-    order = np.lexsort((ids, -sizes, tasks.start_C, -steps))[place]
+    positions, bounds = _split_cohort(len(ids), block, shares, neighbours=False)
+    order = np.lexsort((ids, -sizes, tasks.start_C, -steps))[positions]
     weight, lr = sizes[order].astype(float), lr_of_round(local, shards, round, pace)
     blocks, tasks = len(bounds) - 1, tasks.of(order)
     return RoundPlan(
@@ -373,7 +378,10 @@ def plan_tasks(
 
 
 def even_runs(items: int, actors: int) -> list[tuple[int, int]]:
-    """Return the items begin..end-1 of each actor. Those with more lie apart, and so share fewer GPUs and machines."""
+    """Split items evenly into consecutive ranges, and return (begin, end) for each actor.
+
+    Actors with an extra item are spread apart, so that fewer of them are on the same GPU or machine.
+    """
     return list(itertools.pairwise(-(-a * items // actors) for a in range(actors + 1)))
 
 
@@ -389,7 +397,7 @@ def blocks_by_actor(plan: RoundPlan, local: Local, shards: Shards, actors: int) 
     done = np.concatenate([[0], np.cumsum(work)])[plan.bounds].tolist()
 
     def cuts(most: int) -> list[int]:
-        """Split the blocks into runs within a work limit; they end before the last block if the limit is too low."""
+        """Return block boundaries that give no actor more work than ``most``; they stop short if that is too low."""
         boundaries = [0]
         for others in reversed(range(actors)):
             boundaries.append(min(bisect_right(done, done[boundaries[-1]] + most) - 1, blocks - others))

@@ -1,4 +1,4 @@
-"""The layout of a row: which of its columns are what.
+"""The layout of a row, a model as one flat vector: which columns hold which parameters and running statistics.
 
 A whole model is the network's parameters one after the other, then its running statistics. A row, as rules and
 transforms see it, is a whole model without the layers that stay with the clients (``personal_layers.py``).
@@ -68,7 +68,7 @@ class Layout:
 
     @property
     def shared_parameters(self) -> Shapes:
-        """The same by name."""
+        """Shapes of the trained parameters in a row, by name."""
         shapes = self.parameters.only(self.names[: len(self.trained_shapes)])
         shapes.statistics = self.statistics
         return shapes
@@ -94,7 +94,7 @@ class Layout:
         return rows
 
     def store(self, whole_CP: Tensor, state: ClientState) -> Tensor:
-        """Let clients keep their own layers of trained models, and return the rows."""
+        """Save the personal layers of trained models in the clients' state, and return the shared columns."""
         return whole_CP
 
     def change(self, train: Training, start: Tensor, state: ClientState) -> Tensor:

@@ -1,4 +1,4 @@
-"""Work that some clients of a block skip. ``Work`` is the same for all, so these reports say what to subtract."""
+"""Counts the work that individual clients skip, to subtract it from ``Work``, which is the same for a whole block."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from raysim._core.local_training import Local
 from raysim._core.plugin import ConfigError, shown
 
 IDLE = "steps without a pass"
-"""A backend's report, bool [C, K]: the steps in which an optimiser has not asked for a client's loss."""
+"""Name of a backend's report, bool [C, K]: the steps in which an optimiser has not asked for a client's loss."""
 LOSS_STEPS = "steps in train_loss"
-"""A report: the steps that a client's ``train_loss`` covers, or ``WHOLE_TRAINING``."""
+"""Name of a report: the number of steps that a client's ``train_loss`` covers, or ``WHOLE_TRAINING``."""
 WHOLE_TRAINING = -1
 SKIPPED = ("skipped batches", "skipped examples", "unseen in the round's batches", "unseen in other batches")
-"""Reports: the rows of ``Work.skipped_4C``."""
+"""Names of the reports that become the rows of ``Work.skipped_4C``."""
 
 
 def skipping_clients(where: Any, clients: int) -> np.ndarray | None:
@@ -57,7 +57,7 @@ class SkippedWork:
         self._may_skip = False
 
     def _examples_of(self, steps_C: np.ndarray, sizes_C: np.ndarray) -> np.ndarray:
-        """Return the examples in each step of each client, [C, K]."""
+        """Return the number of examples in each step of each client, [C, K]."""
         done_CK = np.minimum(np.arange(steps_C.max() + 1), steps_C[:, None])
         return np.diff(examples_in(done_CK, sizes_C[:, None], self._local))
 
@@ -68,7 +68,10 @@ class SkippedWork:
         skips_C: np.ndarray | None,
         idle_CK: np.ndarray | None = None,
     ) -> None:
-        """Count some of the round's steps, or all. The time of idle steps is in the report ``PASSES`` already."""
+        """Count what is skipped in some of the round's steps, or in all for None.
+
+        The report ``PASSES`` already accounts for the time of idle steps.
+        """
         some = slice(None) if steps is None else slice(steps.start, steps.stop)
         unseen = False if idle_CK is None else idle_CK
         if skips_C is not None:
@@ -79,7 +82,7 @@ class SkippedWork:
         self._may_skip |= unseen is not False
 
     def in_phase(self, phase: Extra, skips_C: np.ndarray | None, idle_CK: np.ndarray | None) -> None:
-        """Count a training on other batches."""
+        """Count what is skipped in a training phase, which has other batches than the round's steps."""
         batches_C, examples_C = phase.amounts(self._sizes_C, self._local.examples_per_step)
         unseen_C = np.zeros(len(batches_C))
         if idle_CK is not None:
@@ -92,7 +95,7 @@ class SkippedWork:
         self._amounts_4C[3] += unseen_C
 
     def in_pass(self, passes: float, skips_C: np.ndarray | None) -> None:
-        """Count a gradient on all examples."""
+        """Count what is skipped in a gradient on all of each client's examples."""
         if self._passed_C is None:
             self._passed_C = np.zeros(len(self._sizes_C), bool)
         self._passed_C |= True if skips_C is None else ~skips_C
@@ -101,6 +104,7 @@ class SkippedWork:
             self._add_time(passes * skips_C, batches_C, self._sizes_C)
 
     def _add_time(self, times_C: np.ndarray, batches_C: np.ndarray, examples_C: np.ndarray) -> None:
+        """Add each client's batches and examples, multiplied by ``times_C``, to the skipped totals."""
         self._amounts_4C[:2] += times_C * np.stack([batches_C, examples_C])
         self._may_skip = True
 

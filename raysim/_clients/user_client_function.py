@@ -1,4 +1,4 @@
-"""What a cohort does only for a client function of the user's, whose clients may each do other work."""
+"""Support for user-defined client functions, in which the clients of a block may do different work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The amount of computation in an exchange, for simulated time."""
+"""Counts the forward and backward passes that clients compute in an exchange, from which simulated time follows."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from raysim._core.local_training import Local
 FORWARD = 1 / 3
 
 STEPS, EXAMPLES = "local_steps", "local_examples"
-"""Reports of the backend "own": each client's steps and their examples."""
+"""Names of reports of the backend "own": each client's number of steps, and of examples in them."""
 PASSES = "passes in a step"
-"""A report for the clock alone: the passes through the network that were counted, for each one in ``Work``."""
+"""Name of a report used only for simulated time: the ratio of actual network passes to those counted in ``Work``."""
 
 
 class Extra(NamedTuple):
@@ -23,8 +23,8 @@ class Extra(NamedTuple):
 
     Args:
         gradients: forward and backward passes for each batch.
-        epochs: its length, or 0.
-        steps: its length, or 0.
+        epochs: number of epochs; 0 if the length is given in steps.
+        steps: number of steps; 0 if the length is given in epochs.
         size: number of examples that the rule gave; None for each client's own.
         filled: whether an epoch's last batch is filled from the next epoch.
     """
@@ -41,7 +41,7 @@ class Extra(NamedTuple):
         return self.gradients > FORWARD
 
     def amounts(self, sizes_C: np.ndarray, batch: int | None) -> tuple[np.ndarray, np.ndarray]:
-        """Return the batches and the examples of clients of these sizes, [C] each."""
+        """Return how many batches and how many examples clients with ``sizes_C`` examples process, [C] each."""
         if self.size is not None:
             sizes_C = np.full_like(sizes_C, self.size)
         batch_C = np.maximum(np.minimum(sizes_C, batch or sizes_C), 1)
@@ -93,11 +93,11 @@ class Work:
 
     def of_kind(self, kind: int) -> Work:
         """Return the work of one kind of client."""
-        own = (self.of_kinds or {}).get(kind, self)
-        return replace(own, factor_C=self.factor_C, skipped_4C=self.skipped_4C)
+        work = (self.of_kinds or {}).get(kind, self)
+        return replace(work, factor_C=self.factor_C, skipped_4C=self.skipped_4C)
 
     def with_later_steps(self, other: Work) -> Work:
-        """Return this work of a block, with the steps that only the clients of another one take."""
+        """Return this work, extended by the steps of ``other`` beyond its own last step."""
         later = other.steps[len(self.steps) :]
         return replace(self, steps=self.steps + later) if later else self
 
@@ -115,7 +115,7 @@ class Work:
 
 
 def examples_in(steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> np.ndarray:
-    """Return the examples in so many local steps of each client. The last batch of an epoch may be smaller."""
+    """Return how many examples each client processes in ``steps_C`` steps; an epoch's last batch may be smaller."""
     batch = local.examples_per_step
     if batch is None:
         return steps_C * sizes_C

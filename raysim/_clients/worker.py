@@ -1,6 +1,7 @@
 """A worker: the clients of one process, on one device. Each Ray actor has one; without Ray there is a single worker.
 
-It holds their data, network, kept rows and training memory. ``_exchange/channel/block_reply.py`` runs exchanges on it.
+It holds their data, network, persistent state and training buffers. ``_exchange/channel/block_reply.py`` runs exchanges
+on it.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ class ClientError(RuntimeError):
 
 @dataclass
 class Setup:
-    """An experiment ready to run on a worker, with its data loaded and every choice made.
+    """Everything that a worker needs to run an experiment: loaded data, the network and all resolved settings.
 
     Args:
         dataset: arrays, the training ones stored client after client.
@@ -77,7 +78,7 @@ class Setup:
         module: the network, as initialised.
         local: local training.
         seed: the experiment's seed.
-        backend: backend (see ``backends``).
+        backend: name of the backend (see ``backends``).
         facts: results of the checks of the network.
         precision: see ``Execution``.
         keep: see ``Simulation``.
@@ -100,29 +101,29 @@ class Setup:
     kinds: Kinds | None = None
 
     def __post_init__(self) -> None:
-        """Refuse a worker's whole corpus as a batch, and an objective for inputs without a gradient."""
+        """Reject a full-corpus batch that exceeds memory, and an objective that would perturb integer inputs."""
         if isinstance(self.dataset.x_train, CorpusArray) and self.local.batch_size is None:
             most = int(self.shards.sizes_N.max())
             what = f"Without Local.batch_size a step has all {most:,} windows of a worker, whose logits"
             memory_estimate.require(
                 what, float(most) * memory_estimate.bytes_of_outputs(self.dataset), "Set batch_size."
             )
-        kind, objective = self.dataset.x_train.dtype, self.local.objective
+        dtype, objective = self.dataset.x_train.dtype, self.local.objective
         tokens = [given.name for given in self.dataset.inputs if given.dtype != "float32"]
         if objective is not None and tokens:
             raise ConfigError(
                 f"Local.objective {type(objective).__name__} changes inputs by small amounts, but the input "
                 f"{tokens[0]} of these data has integers or booleans. Leave the objective out."
             )
-        if objective is not None and not np.issubdtype(kind, np.floating):
+        if objective is not None and not np.issubdtype(dtype, np.floating):
             raise ConfigError(
                 f"Local.objective {type(objective).__name__} changes inputs by small amounts, but the inputs of these "
-                f"data are tokens ({kind}). Use data with floating-point inputs, or leave the objective out."
+                f"data are tokens ({dtype}). Use data with floating-point inputs, or leave the objective out."
             )
 
 
 class DrawnBatches(NamedTuple):
-    """Batches of clients first..end-1 of a plan with the clients ``ids_C``."""
+    """Cached batches of clients first..end-1 of the plan whose clients are ``ids_C``."""
 
     ids_C: np.ndarray
     first: int
@@ -159,7 +160,7 @@ class ClientWorker:
         share_initial(self.network, setup.module)
         self.network.autocast = setup.precision != "float32"
         self.streamed = not _fits(data, self.device)
-        """True if the data stay in the worker's memory, and batches are sent to the GPU."""
+        """True if the data stay in CPU memory, and batches are sent to the GPU."""
         self._load()
         self.rows, self.sent = RowStore(self.device, setup.visitors), SentUpdates()
         self.held: dict[int, Any] = {}
@@ -177,14 +178,16 @@ class ClientWorker:
         """The memory that each kind of work takes on a GPU, as ``gpu_batch_size.py`` has measured it."""
         self._buffer = torch.empty(0)
         self.set_backend(setup.backend)
-        tested = self.device.type == "cpu" and not self.network.autocast  # before the run
+        tested = (
+            self.device.type == "cpu" and not self.network.autocast
+        )  # this case was checked before the run
         if self.backend.stacks and not (tested or can_stack(self.network, self.examples, self.backend)):
             self.set_backend("loop")
         if setup.kinds:
             self._of_kinds = [self._worker_for(setup.kinds, g) for g in range(len(setup.kinds))]
             self.rows = KindRows([worker.rows for worker in self._of_kinds], setup.kinds.kind_N)
         if self.device.type != "cpu":
-            gc.collect()  # sizes of stacks must not depend on when garbage is collected
+            gc.collect()  # vectorised batch sizes must not depend on when garbage is collected
         self.on_device = gpu_memory.allocated_bytes(self.device)
         """Bytes of data and network on a GPU, before anything is computed."""
         self.own_code = global_generators.has_own_code((setup.local, data.loss, data.augment))
@@ -193,6 +196,7 @@ class ClientWorker:
         self._must_warn = self.streamed and not isinstance(data.x_train, FileArray)
 
     def _worker_for(self, kinds: Kinds, kind: int) -> ClientWorker:
+        """Build the child worker that has the network of one kind of client and shares this worker's data."""
         checked = kinds.checked[kind]
         visitors = self._setup.visitors * int(kinds.clients_G[kind]) // len(kinds.kind_N)
         setup = replace(self._setup, module=kinds[kind].module, backend=checked.backend, facts=checked.facts)
@@ -203,6 +207,7 @@ class ClientWorker:
         return self if kind is None or kind == SERVER else self._of_kinds[kind]
 
     def _row_of(self, x: Tensor | np.ndarray, kind: int) -> Tensor:
+        """Return the part of the server's flat model that belongs to the network of one kind of client."""
         assert self.kinds is not None
         return self.kinds.cut(x if isinstance(x, Tensor) else as_tensor(x), kind)
 
@@ -223,7 +228,7 @@ class ClientWorker:
         return self._setup.dataset.outputs
 
     def expect(self, ids_C: np.ndarray) -> None:
-        """Prepare for an exchange with these clients."""
+        """Tell the state store which clients the next exchange has, and warn once if data do not fit on the GPU."""
         self.rows.expected = ids_C
         if self._must_warn:
             self._must_warn = False
@@ -232,7 +237,7 @@ class ClientWorker:
     # ---- rows that clients keep ------------------------------------------------------------------------------
 
     def pick(self, name: str, ids: np.ndarray, turn: tuple[int, int] | None = None) -> np.ndarray:
-        """Return copies of some clients' rows for another process; of their columns in a turn of a ``Mixing``."""
+        """Return copies of some clients' state rows for another process; with ``turn``, one chunk of their columns."""
         if turn is None:
             return self.rows.pick(name, ids).cpu().numpy()
         self.rows.require_slots(ids, name)
@@ -293,12 +298,12 @@ class ClientWorker:
         return Modules(self.module, self.network)
 
     def model_here(self, x: Tensor | np.ndarray) -> Tensor:
-        """Return a model from the coordinator on this device."""
+        """Return the coordinator's flat model as an aligned tensor on this worker's device, [P]."""
         x_P = self.server.instead_of(x) if isinstance(x, Tensor) else as_tensor(x)
         return self.stacks.alone(lambda: align_tensor(x_P.to(self.device)))
 
     def by_examples(self, chunks: list[int], part: str, measure: Callable[[Tensor, Tensor], T]) -> list[T]:
-        """``measure(x_n, y_n)`` for each chunk of a set, or for parts of it where memory does not suffice."""
+        """Return ``measure(x_n, y_n)`` for each chunk of an evaluation set; chunks are split if memory runs out."""
         results = []
         for c in chunks:
             attempt = lambda a, b, c=c: measure(*(t[a:b] for t in self.measured.chunk(part, c)))
@@ -318,7 +323,7 @@ class ClientWorker:
         self.backend_name = backend
         if (
             self._setup.kinds
-        ):  # nobody trains the server's network here, and it may not suit the clients' form
+        ):  # nobody trains the server's network here, and it may not suit the clients' backend
             backend = "loop"
         if backend == "own" and self.local.is_own:
             self.backend: Backend = Own(self.network, self.module, self.local, self.loaders, self.arithmetic)
@@ -343,6 +348,7 @@ class ClientWorker:
             return float("inf")
 
     def _train_once(self, plan: RoundPlan, x_P: Tensor) -> None:
+        """Train the plan's first block with learning rate 0 and wait for the device, to time the backend."""
         step = LocalStep(self.local.optimizer, 0.0)
 
         def attempt(a: int, b: int) -> None:
@@ -396,7 +402,7 @@ class ClientWorker:
     ) -> ExampleSequences | None:
         """Return what clients read in a round, if all rounds have these steps; None unless they share the examples.
 
-        Each purpose has epochs of its own.
+        Each purpose counts its epochs separately.
         """
         sharing = self.examples.shards.sharing
         if sharing is None:
@@ -405,13 +411,13 @@ class ClientWorker:
         return sharing.sequences(local, key, ids_C, round * sharing.examples_per_round(local, steps_C))
 
     def _drawn_at_once(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
-        """Return how many clients, from ``begin`` on, see ``DRAW`` examples together."""
+        """Return how many clients, from ``begin`` on, together process at most ``DRAW`` examples in the round."""
         sizes = self.examples.shards.sizes_N[plan.ids_C[begin:]]
         numbers = steps_C[begin:] * np.minimum(sizes, self.local.examples_per_step or sizes)
         return int(np.searchsorted(np.cumsum(numbers), DRAW))
 
     def _part(self, drawn: DrawnBatches, plan: RoundPlan, begin: int, end: int) -> Batches:
-        """Some clients' batches, linked to those of the next block if these have been drawn."""
+        """Return the batches of clients begin..end-1, linked to the next block's for prefetching if already drawn."""
         part = drawn.batches.part(begin - drawn.first, end - drawn.first, self.width)
         bound = int(plan.bounds.searchsorted(end, side="right"))
         if bound < len(plan.bounds) and plan.bounds[bound] <= drawn.end:
@@ -423,7 +429,7 @@ class ClientWorker:
         return self.keys_on_cpu(round, ids_C, tasks, *purpose).to(self.device)
 
     def keys_on_cpu(self, round: int, ids_C: np.ndarray, tasks: Tasks, *purpose: str) -> Tensor:
-        """The same keys, before they are sent to the device."""
+        """Return the random keys of ``keys`` on the CPU, [C]."""
         round_C = round if tasks.round_C is None else torch.from_numpy(tasks.round_C)
         return streams.key(self.seed, round_C, "client", torch.from_numpy(ids_C), *purpose)
 
@@ -446,7 +452,7 @@ class ClientWorker:
         self._drawn = None
 
     def _load(self) -> None:
-        """Bring the data to the device, or to where their batches are read from."""
+        """Load the training and evaluation sets onto the device, or stream them if its memory runs out."""
         self._period: int | None = None
         if self._parent:
             self.measured = self._parent.measured
@@ -491,7 +497,11 @@ class ClientWorker:
             worker.release()
 
     def leave_device(self) -> bool:
-        """Move the server's state to the worker's memory, then clients' rows, then the data; False if none is left."""
+        """Free GPU memory by moving one of these to CPU memory: server state, else client state, else the data.
+
+        Returns:
+            False if nothing is left to move.
+        """
         if self.server.state is not None:
             self.server.leave()
             return True
@@ -501,7 +511,7 @@ class ClientWorker:
             return False
         workers = [self, *self._of_kinds]
         for worker in workers:
-            del worker.examples, worker.measured  # first, to have room for the others
+            del worker.examples, worker.measured  # free all of them before any is loaded again
         for worker in workers:
             worker.streamed = True
             worker._load()
@@ -511,13 +521,13 @@ class ClientWorker:
 def share_initial(network: NetworkFunction, module: nn.Module) -> None:
     """Let a network use the initial parameters of the module that it was copied from, and free its own.
 
-    Nothing writes to them: clients bring their own, and a network that changes its parameters has been refused.
+    Nothing writes to them: clients bring their own, and a network that changes its parameters has been rejected.
     """
     parameters = network.parameters
     for name in network.columns:
-        own, same = parameters.named[name], tensor_named(module, name)
-        if own.device == same.device and own.stride() == same.stride():
-            own.data = same.data
+        copied, original = parameters.named[name], tensor_named(module, name)
+        if copied.device == original.device and copied.stride() == original.stride():
+            copied.data = original.data
     parameters.initial = [p.data for p in parameters.named.values()]
 
 

@@ -1,16 +1,20 @@
 """Backends: one class for each way to compute local training. Their results agree within rounding.
 
-backend.py        the interface, and the common path of training; gradients.py is its half that steps use
-local_step.py     one local step; gradient_accumulation.py takes its examples in several batches
+backend.py        the interface, and the common path of training; gradients.py has its base class
+local_step.py     one local step; gradient_accumulation.py splits it into micro-batches
 loop.py           one client after another, by autograd; client_batches.py has its batches, per_tensor_step.py its steps
 stacked.py        all clients at once, by ``vmap``; stacked_loss.py does so for a rule's loss
 inplace.py        chains of linear layers, with gradients written directly into parameters or momentum
-fused.py          small networks, client by client, in the Numba loops of ``_clients/numba_kernels``
+fused.py          small networks, client by client, in the Numba loops of ``_clients/numba_kernels``; fused_choice.py
+                  decides when it is fastest, fused_formulas.py converts optimisers for it
 compiled.py       all clients at once, compiled by ``torch.compile``
 dpsgd.py          DP-SGD: noise, and clipped gradients of single examples (``_clients/dpsgd``)
 user_training.py  one client after another, by the user's torch optimiser or training function
                   (``_clients/user_training``)
 plain_module.py   the same backend for raysim's optimisers, if a network needs plain copies
+block_size.py     chooses how many clients a block has
+gradient_check.py checks before a run that a device can compute a network, and that vectorised gradients are right
+gradient_cache.py caches per-client gradients for the next exchange
 
 ``_clients/execution.py`` chooses the backend.
 """

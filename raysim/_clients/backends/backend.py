@@ -30,10 +30,10 @@ from raysim._core.optimizer_calls import (
 
 
 class Backend(Gradients):
-    """Computes gradients, and trains stacks of clients.
+    """Base class of backends, which compute gradients and run local training for a block of clients.
 
     A backend defines ``gradient``, ``value`` and ``input_gradient``, from which the common path takes any step. It may
-    override ``train`` or ``train_steps`` with a faster path, for the steps of which ``is_fast`` holds.
+    override ``train`` or ``train_steps`` with a faster path, for the steps for which ``is_fast`` holds.
 
     Args:
         network: the network and its loss.
@@ -49,17 +49,17 @@ class Backend(Gradients):
     autocasts: ClassVar[bool] = True
     """False if it computes without torch's layers, and so in float32 only."""
     shared_by_trials: ClassVar[bool] = False
-    """True if the trials of a sweep can train in it as one stack."""
+    """True if the trials of a sweep can train in it as one vectorised batch."""
     fallback: ClassVar[str] = ""
-    """The backend that takes its place after a ``refusal``, with a warning; "" if that is an error."""
+    """The backend to use instead, with a warning, if ``refusal`` rejects a network; "" to raise an error."""
     fast_features: ClassVar[frozenset[str]] = frozenset()
     """The ``features`` that its fast path can do."""
 
     def __init__(self, network: NetworkFunction, objective: Objective | None = None) -> None:
         super().__init__(network)
         self.objective = objective
-        self._passes_C: Tensor | None = None  # of the training in progress, if its optimiser decides on them
-        self._idle_CK: Tensor | None = None  # likewise, if it is the user's
+        self._passes_C: Tensor | None = None  # network passes so far, if their number depends on the data
+        self._idle_CK: Tensor | None = None  # steps in which a user's optimiser computed no loss
 
     @classmethod
     def refusal(cls, network: NetworkFunction, device: str) -> str:
@@ -72,7 +72,7 @@ class Backend(Gradients):
         return step.features | {name for name, value in others.items() if value is not None}
 
     def is_fast(self, step: LocalStep, batches: Batches) -> bool:
-        """Return whether the fast path can do all features of a training."""
+        """Return whether this backend's fast path supports every feature that this training uses."""
         return self.features(step, batches) <= self.fast_features
 
     def perturbed(self, x_CP: Tensor, batch: Batch) -> Batch:
@@ -92,7 +92,10 @@ class Backend(Gradients):
     # ---- local training --------------------------------------------------------------------------------------
 
     def factors(self, batches: Batches, step: LocalStep) -> bool:
-        """Return whether it would sum these updates from a common start by ``factored_first_layer.py``."""
+        """Return whether this backend would sum these updates from a common start with a factored first layer.
+
+        See ``factored_first_layer.py``.
+        """
         return False
 
     def unpadded_gradient(
@@ -109,12 +112,12 @@ class Backend(Gradients):
         return None
 
     def eager_backend(self) -> Backend:
-        """This backend, or one that computes the same without compiling: for an optimiser that exists for one round."""
+        """Return this backend, or an equivalent that does not compile, for optimisers that last only one round."""
         return self
 
     @torch.no_grad()
     def train(self, training: LocalTraining) -> Trained:
-        """Train a stack of clients; the rows are left in ``training.x_CP``, unless only their sum is needed."""
+        """Train a block of clients; the models are left in ``training.x_CP``, unless only their sum is needed."""
         x_CP = training.x_CP
         step = training.step
         begin = training.begin
@@ -152,7 +155,7 @@ class Backend(Gradients):
     def train_steps(
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
     ) -> Tensor:
-        """Run all local steps in order, by ``local_step.py``: the common path.
+        """Run all local steps in order with ``local_step.py``. This is the common path, which supports everything.
 
         Args:
             x_CP: where each client starts; overwritten with where it ends.
@@ -184,5 +187,5 @@ class Backend(Gradients):
 
 
 def mean_loss(total_C: Tensor, batches: Batches) -> dict[str, Tensor]:
-    """Each client's mean loss over its steps, as a report."""
+    """Return ``{"train_loss": ...}`` with each client's summed loss divided by its number of steps, [C]."""
     return {"train_loss": total_C / torch.from_numpy(batches.steps_C).to(total_C)}

@@ -17,9 +17,9 @@ from raysim._clients.round_plan import number_of_blocks
 # MLPs with momentum ran at 0.6 of the speed of a block of 8.
 CPU_BLOCK_BYTES = 13 << 18
 CPU_BLOCK = 256  # rows at most: more run no faster
-# On a GPU a block has clients up to so many bytes: a step then takes the GPU longer than its launches take the worker.
+# Bytes of parameters and optimiser state in a block on a GPU. At this size, computing outweighs kernel launch overhead.
 GPU_BLOCK_BYTES = 1 << 30
-GPU_BLOCK = 256  # however large they are; a worker divides a block into stacks that fit into its GPU
+GPU_BLOCK = 256  # clients allowed whatever their size; a worker splits a block into parts that fit its GPU
 GPU_MOST = 1 << 14  # well below the 65,535 matrices or groups that some of CUDA's kernels take
 # A cohort worth splitting has a multiple of 4 blocks, so that 1, 2 or 4 actors share the work evenly.
 BLOCKS = 4
@@ -34,11 +34,11 @@ def choose_block(
 
     Args:
         cohort: clients in a round.
-        row: numbers in a client's parameters and optimiser state.
+        row: number of elements in a client's parameters and optimiser state.
         device: "cpu" or "cuda".
         steps: local steps of the client that takes most.
-        backend: backend.
-        most: maximum number of clients whose batches fit into memory at once (``memory.clients_at_once``).
+        backend: name of the backend.
+        most: maximum number of clients whose batches fit into memory at once (``memory_estimate.clients_at_once``).
     """
     if backend == "own":
         return max(1, min(cohort // OWN_BLOCKS, cpu_block(row, 2, "loop")))
@@ -67,7 +67,7 @@ def cpu_block(row: int, steps: int, backend: str = "inplace") -> int:
 
 
 def shares_of(device: str, actors: int, block: int | None) -> int:
-    """Return the number of equal shares of a round: one for each actor with a GPU, otherwise one.
+    """Return into how many equal shares a round is divided: one for each GPU actor, otherwise one.
 
     Args:
         device: "cpu" or "cuda".
@@ -82,7 +82,7 @@ def idle_actors(
 ) -> tuple[int, int]:
     """Return how many actors have no work in a round, and the block size that minimises the largest load.
 
-    That is ``block`` itself if all have work, unless the block of the largest clients takes twice as long as need be.
+    That is ``block`` itself if all have work, unless the block of the largest clients takes twice as long as needed.
 
     Args:
         clients: clients in a round.
@@ -105,7 +105,7 @@ def idle_actors(
 
 
 def _typical_work(clients: int, work_N: np.ndarray | None) -> np.ndarray:
-    """Return the work of a typical cohort's clients over their mean, in decreasing order, [C]."""
+    """Return the work of each client of a typical cohort relative to the mean, in decreasing order, [C]."""
     if work_N is None:
         return np.ones(clients)
     work_C = np.sort(work_N)[::-1][(2 * np.arange(clients) + 1) * len(work_N) // (2 * clients)]

@@ -1,4 +1,4 @@
-"""The backend ``private``: DP-SGD. The gradient of a ``Lot`` is clipped for each example, and has noise.
+"""The backend ``private``: DP-SGD, which clips per-example gradients of a Poisson batch and adds noise.
 
 This is the one place where clients learn from their examples under ``Local.privacy``. Ordinary batches are the
 simulator's own measurements, and are computed as in ``loop``; ``Cohort.data`` does not hand them to rules.

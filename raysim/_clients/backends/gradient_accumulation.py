@@ -1,4 +1,4 @@
-"""A step's examples in several batches, of which one at a time passes through the network (``Local.accumulate``).
+"""Gradient accumulation (``Local.accumulate``): a step's examples pass through the network in micro-batches.
 
 The step's loss and gradient are means over all of its examples, or of its tokens that count. Each batch has random
 numbers of its own, and is normalised by its own statistics.

@@ -1,4 +1,4 @@
-"""Gradients that were computed for a sum. Rules such as FedGA ask for each client's in their next exchange."""
+"""Caches per-client gradients computed for a sum, since rules such as FedGA request them in the next exchange."""
 
 from __future__ import annotations
 

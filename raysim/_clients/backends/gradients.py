@@ -1,4 +1,4 @@
-"""The half of a backend that the local step uses: losses and gradients of a stack of clients."""
+"""The base class of backends that local steps use: losses and gradients for a block of clients."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ class InPlace(Backend):
     Args:
         network: see ``Backend``.
         objective: see ``Backend``.
-        chain: the network as a chain of linear layers, if it is no ``nn.Sequential``.
+        chain: the network as a chain of linear layers, if it is not an ``nn.Sequential``.
     """
 
     autocasts = False
@@ -46,7 +46,7 @@ class InPlace(Backend):
 
     @classmethod
     def refusal(cls, network: NetworkFunction, device: str) -> str:
-        """Refuse a network that is no chain of linear layers."""
+        """Return an error message unless the network is a chain of linear layers; "" if it is."""
         if network.chain is not None:
             return ""
         return (
@@ -78,7 +78,7 @@ class InPlace(Backend):
 
     @torch.no_grad()
     def train(self, training: LocalTraining) -> Trained:
-        """As ``Backend.train``, but sum single steps without rows, and compute updates without copying the start."""
+        """As ``Backend.train``, with shortcuts for plain SGD that avoid per-client models or copies of the start."""
         if trained := self.summed_steps(training):
             return trained
         common = training.change and training.begin.dim() == 1
@@ -101,9 +101,9 @@ class InPlace(Backend):
             x = x_CP[:C]
             rows = {n: r[:C] for n, r in state.items()}
             now = step.rows(0, C).at(steps[0])
-            begins = _accumulation(now, x, rows)
-            assert begins is not None
-            target, beta, alpha = begins
+            accumulation = _accumulation(now, x, rows)
+            assert accumulation is not None
+            target, beta, alpha = accumulation
             if now.term is not None and target is x:  # x <- beta x - lr (grad + s x + b)
                 beta = beta + alpha * now.term.scale
             weights = chain.views(x)
@@ -174,12 +174,12 @@ class InPlace(Backend):
         return None if isinstance(alpha, Tensor) else alpha
 
     def _plain_step(self, step: LocalStep, batches: Batches, x_CP: Tensor) -> Coefficient | None:
-        """-lr if a step adds -lr times the gradient to the parameters and does nothing else; None otherwise."""
+        """Return -lr if the step is exactly x <- x - lr * gradient; None otherwise."""
         if not self.features(step, batches) <= {"augment"} or cut(step.optimizer, 0, 1).init(x_CP[:1]):
             return None
-        begins = _accumulation(step, x_CP, {})
-        plain = begins is not None and begins.target is x_CP and is_one(begins.beta)
-        return begins.alpha if begins is not None and plain else None
+        accumulation = _accumulation(step, x_CP, {})
+        plain = accumulation is not None and accumulation.target is x_CP and is_one(accumulation.beta)
+        return accumulation.alpha if accumulation is not None and plain else None
 
     def _total_gradient(self, x_P: Tensor, batch: Batch, weight_C: Tensor) -> tuple[Tensor, Tensor]:
         """The weighted sum of the clients' gradients, [P], and every client's loss, [C]."""
@@ -212,20 +212,26 @@ class InPlace(Backend):
 
 
 def _accumulates(step: LocalStep, x_CP: Tensor, state: Rows) -> bool:
-    """Return whether all steps begin with an accumulation, which may depend on the type of their learning rate."""
+    """Return whether every step begins by adding the gradient into a tensor, also with per-client learning rates."""
     if step.factor_CKG is not None and (step.factor_CKG != step.factor_CKG[:1]).any():
         step = replace(step, lr=x_CP.new_ones(len(x_CP), 1))
     return _accumulation(step, x_CP, state) is not None
 
 
 def _accumulation(step: LocalStep, x_CP: Tensor, state: Rows) -> Accumulation | None:
-    """Return the accumulation with which a step begins. Optimisers may return it as a plain tuple."""
-    begins = step.optimizer.accumulates(x_CP, state, step.lr)
-    return Accumulation(*begins) if begins and declares(step.optimizer, "accumulates") else None
+    """Return the update target <- beta * target + alpha * gradient with which a step begins; None if there is none.
+
+    Optimisers may return it as a plain tuple.
+    """
+    accumulation = step.optimizer.accumulates(x_CP, state, step.lr)
+    return Accumulation(*accumulation) if accumulation and declares(step.optimizer, "accumulates") else None
 
 
 def _add_term(term: Term, x_CP: Tensor, target_CP: Tensor, alpha: Coefficient) -> None:
-    """Add alpha times the term's gradient to the target; if that is x itself, its factor already includes s."""
+    """Add ``alpha`` times the gradient of the regularisation term to the target.
+
+    If the target is ``x_CP`` itself, the caller has already folded the quadratic part into its decay factor.
+    """
     if target_CP is not x_CP and not is_zero(term.scale):
         add(target_CP, x_CP, alpha * term.scale)
     if term.linear is not None:

@@ -1,7 +1,7 @@
-"""One local step: the gradient of the batch, the rule's term, clipping, the optimiser's update, and the pull.
+"""One local step: batch gradient, the rule's regulariser (``Term``), clipping, the optimiser's update, and ``Pull``.
 
 All backends and all rules' gradients go through here. Only torch's own optimisers (``user_training/training_loop.py``)
-and the Numba loops (``_clients/numba_kernels/two_pass_steps.py``) have a copy, for the features that their backends
+and the Numba loops (``_clients/numba_kernels/two_pass_steps.py``) reimplement it, for the features that their backends
 list.
 """
 
@@ -29,7 +29,7 @@ from raysim._core.optimizer_calls import (
     call_step,
 )
 
-_ADDED = 1e-6  # to a gradient's norm, as in PyTorch
+_ADDED = 1e-6  # epsilon added to a gradient's norm, as in PyTorch
 
 
 def step_gradient(
@@ -77,6 +77,7 @@ def finish_gradient(
 
 
 def _add_term(term: Term, pieces: Sequence[Tensor], gradients: Sequence[Tensor], T: int) -> None:
+    """Add the regularisation term's gradient to the first ``T`` columns, which are the trained ones, in place."""
     first = 0
     for x, gradient in zip(pieces, gradients, strict=True):
         width = min(x.shape[1], T - first)
@@ -97,7 +98,7 @@ def _clip(gradients: Sequence[Tensor], largest: float) -> None:
 
 
 def finish_step(step: LocalStep, x_CP: Tensor, skipped: Saved, after_CS: Tensor | None) -> None:
-    """After the optimiser's update: undo it where there was no gradient, set the running statistics, and pull."""
+    """After the optimiser's update, restore parameters without a gradient, set running statistics, apply the pull."""
     for view, values in skipped:
         view.copy_(values)
     if after_CS is not None:
@@ -110,7 +111,7 @@ def skips_unused(optimizer: Optimizer, term: Term | None) -> bool:
     """Return whether a step leaves out the parameters that have no gradient.
 
     As in ``torch.optim``, neither weight decay nor momentum moves them. A term is a gradient for all parameters, and
-    only weight decay is a reason to hold them against it.
+    only weight decay is a reason to leave them out even then.
     """
     return term is None or not is_zero(getattr(optimizer, "weight_decay", 0.0))
 
@@ -132,12 +133,13 @@ class BatchObjective:
     after_CS: Tensor | None = None  # running statistics after the batch, at that point
     moving: tuple[Optimizer, Tensor, Rows] | None = None  # the step that is being taken
     skipped: Saved = ()  # its parameters and state that have no gradient, as they were
-    passes: tuple[Tensor, Tensor] | None = None  # counts of the whole stack, and these clients' places in it
+    passes: tuple[Tensor, Tensor] | None = None  # pass counts of all clients, and these clients' indices
     picks: list[tuple[Tensor, BatchObjective]] = field(
         default_factory=list
-    )  # made before any gradient of all
+    )  # subsets from ``picked``, made before a gradient was taken for all clients
 
     def _count(self, passes: float) -> None:
+        """Add ``passes`` to these clients' counts of network passes, if they are being counted."""
         if self.passes is not None:
             passes_C, index_A = self.passes
             passes_C[index_A] += passes
@@ -160,7 +162,10 @@ class BatchObjective:
         return loss_C if self.loss_C is None else self.loss_C
 
     def _join_picked(self, x_CP: Tensor) -> None:
-        """Take losses and running statistics from the first gradient of each client, if only some have taken one."""
+        """Collect losses and running statistics if the optimiser took gradients only for subsets of the clients.
+
+        Each client gets those of its first gradient.
+        """
         for index_A, some in reversed(self.picks):
             if some.loss_C is None:
                 continue
@@ -194,7 +199,10 @@ class BatchObjective:
         return streams.key(self.batch.key_C, "optimizer", purpose)
 
     def _with_term(self, loss_C: Tensor, x_CP: Tensor) -> Tensor:
-        """The term's constants count only for optimisers that use the loss itself, and do not just compare losses."""
+        """Return the loss plus the regularisation term, [C].
+
+        The term's constants are included only for optimisers that use the loss's value, rather than compare losses.
+        """
         term = self.step.term
         if term is None:
             return loss_C

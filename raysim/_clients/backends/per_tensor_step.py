@@ -1,4 +1,4 @@
-"""Take an optimiser's step in a row piece by piece, from the gradients of its parameters as autograd returns them.
+"""Apply an optimiser's step to a flat model segment by segment, from autograd's per-parameter gradients.
 
 Joining all gradients into a row would take a pass over memory, and a second vector. So a large parameter is a piece of
 its own, whose gradient is used where it is. Small ones are joined, since every piece takes some calls of torch.

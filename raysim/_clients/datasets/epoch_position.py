@@ -1,4 +1,4 @@
-"""Each client's place in its examples, if its steps go on where its last round stopped (``Local.keeps_place``)."""
+"""Each client's position in its examples, if it resumes where its last round stopped (``Local.keeps_place``)."""
 
 from __future__ import annotations
 

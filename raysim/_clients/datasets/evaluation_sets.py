@@ -23,16 +23,16 @@ TEST, VALIDATION, CLIENTS_TEST, UNSEEN = "test", "validation", "clients' test", 
 
 CHUNK = 1000  # most examples evaluated at once; results are summed in the order of chunks
 SCORES = 1 << 26
-"""Bytes of a corpus's scores in a chunk; more would make evaluation the peak of a run's memory."""
+"""Most bytes of logits in a chunk of a text corpus; more would make evaluation the peak of a run's memory."""
 
 
 class MeasuredSets:
-    """The sets, on a device.
+    """The test and held-out sets of a worker, served in chunks on its device.
 
     Args:
         dataset: the data set, which provides the test sets.
         examples: the training set, followed by the examples that clients hold out.
-        streamed: leave the test set in the worker's memory, and send chunks to the device. Inputs in a file are always
+        streamed: leave the test set in CPU memory, and send chunks to the device. Inputs in a file are always
             streamed.
     """
 
@@ -79,7 +79,7 @@ class MeasuredSets:
 
 
 def named_sets(dataset: Dataset) -> dict[str, NamedSet]:
-    """The further test sets, under names that none of the other sets has."""
+    """Return the data set's additional test sets, with a prefix that keeps their names apart from the built-in sets."""
     return {f"{TEST} {name}": named for name, named in dataset.test_sets.items()}
 
 
@@ -89,7 +89,7 @@ def targets_by_set(dataset: Dataset) -> dict[str, np.ndarray]:
 
 
 def _read(x_n: AnyArray, at: slice, device: torch.device) -> Tensor:
-    """Rows of an array elsewhere, in memory aligned like a slice of the whole set (see ``alignment.py``)."""
+    """Copy rows of a streamed array to the device, aligned like a slice of the whole set (``memory_alignment.py``)."""
     rows = as_tensor(x_n[at])
     after = at.start * rows[0].nbytes % ALIGN // rows.itemsize
     memory = torch.empty(after + rows.numel(), dtype=rows.dtype, device=device)
@@ -97,7 +97,7 @@ def _read(x_n: AnyArray, at: slice, device: torch.device) -> Tensor:
 
 
 def chunks(dataset: Dataset, shards: Shards, part: str) -> list[int]:
-    """Numbers of a set's chunks."""
+    """Return the indices of all chunks of an evaluation set."""
     if part in shards.held:
         start_N = shards.held[part].start_N
         number = int(start_N[-1] - start_N[0])
@@ -119,7 +119,7 @@ class EvalResults:
 
     Args:
         loss_n: loss, float32 [n].
-        hits_n: 1 for a correct output and 0 for others (for a sequence, the share of correct places), or None if
+        hits_n: 1 for a correct output and 0 for others (for a sequence, the fraction of correct positions), or None if
             accuracy has no meaning.
         out_n: the outputs, [n, ...], if requested.
     """
@@ -135,6 +135,6 @@ class EvalResults:
 
     @classmethod
     def from_parts(cls, parts: Sequence[EvalResults]) -> EvalResults:
-        """The scores of several parts, one after the other."""
+        """Concatenate the results of several chunks."""
         columns = [[getattr(part, name) for part in parts] for name in ("loss_n", "hits_n", "out_n")]
         return cls(*(None if column[0] is None else np.concatenate(column) for column in columns))  # type: ignore[arg-type]

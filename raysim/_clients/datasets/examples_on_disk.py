@@ -1,4 +1,4 @@
-"""Training examples that stay in a file, or in the worker's memory if they are too large for the GPU.
+"""Training examples that are streamed from a file, or from CPU memory if they are too large for the GPU.
 
 The next batches are read while clients train on the current ones.
 

@@ -1,4 +1,4 @@
-"""Random orders of so many examples that they are not stored: any place in them is computed when it is needed."""
+"""Random permutations that are too long to store: each entry is computed when it is needed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A file of rows, which each process opens for itself.
+"""Reads the rows of an array from a file, which each process opens for itself.
 
 Rows are read one by one, from the system's page cache where possible. A memory-mapped file would take half the time,
 but every page read would count as the process's memory, and mapping it again now and then takes twice the time.

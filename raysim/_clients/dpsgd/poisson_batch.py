@@ -1,4 +1,4 @@
-"""Under DP-SGD a local step has no batch, only the right to draw one: a lot, as Abadi et al. call it.
+"""Placeholders for DP-SGD's batches ("lots" in Abadi et al.), which are sampled and counted when they are used.
 
 A lot holds no examples, so only the backend "private" can compute anything from it. That draws a new batch for each
 gradient, and so every gradient is counted, whichever rule or optimiser asks for it and however often.

@@ -1,4 +1,4 @@
-"""The rows that clients of several kinds keep, as one store for checkpoints and for moves between workers."""
+"""Presents the state stores of several kinds of client as one, for checkpoints and moves between workers."""
 
 from __future__ import annotations
 

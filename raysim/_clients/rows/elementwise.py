@@ -1,4 +1,4 @@
-"""Arithmetic on each number of a block's rows, in one pass over memory and on all threads.
+"""Elementwise arithmetic on the rows of a block of clients, in one pass over memory and on all threads.
 
 torch takes a pass for each operation, on one thread, and needs a copy of rows that are scattered over a store. The
 compiled loop rounds after each operation as torch does, so both give the same bits.

@@ -1,7 +1,7 @@
 """Layers that stay with each client (``Simulation.keep``): trained and evaluated, but never sent or averaged.
 
-Rules, compressors, attacks and privacy see only rows of the shared parameters. Clients add their own parameters before
-they compute anything, and remove them from the result.
+Rules, compressors, attacks and privacy see only rows of the shared parameters. Clients add their personal parameters
+before they compute anything, and remove them from the result.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from raysim._core.server import Server
 from raysim._core.traits import trait
 
 ROWS = "personal layers"
-"""Name of the rows that hold the clients' own parameters."""
+"""Name of the rows that hold the clients' personal parameters."""
 
 
 def fit_layers(keep: Sequence[str], rule: RuleTraits, local: Local) -> None:
@@ -103,7 +103,7 @@ class PersonalLayers(Layout):
 
     Args:
         network: the network.
-        patterns: patterns of the names of the clients' own parameters, such as ``head.*``.
+        patterns: patterns of the names of the clients' personal parameters, such as ``head.*``.
 
     Raises:
         ConfigError: a pattern matches no parameter, or the patterns match all of them.
@@ -120,24 +120,26 @@ class PersonalLayers(Layout):
                 raise ConfigError(
                     f"Simulation.keep has {pattern!r}, which matches no parameter of the network. {known}"
                 )
-        own = [any(fnmatchcase(name, pattern) for pattern in patterns) for name in names]
-        if all(own):
+        is_personal = [any(fnmatchcase(name, pattern) for pattern in patterns) for name in names]
+        if all(is_personal):
             raise ConfigError(
                 f"Simulation.keep matches all parameters of the network, so nothing would be sent. {known} Keep fewer "
                 "of them, or use the rule LocalOnly to train without communication."
             )
-        self.names = [name for name, mine in zip(names, own, strict=True) if not mine]
-        self.shapes = [shape for shape, mine in zip(shapes, own, strict=True) if not mine]
+        self.names = [name for name, stays in zip(names, is_personal, strict=True) if not stays]
+        self.shapes = [shape for shape, stays in zip(shapes, is_personal, strict=True) if not stays]
         sizes = [math.prod(shape) for shape in shapes]
-        own_P = torch.repeat_interleave(torch.tensor(own), torch.tensor(sizes)).to(network.device)
-        self.own_K, self.shared_S = own_P.nonzero().squeeze(1), (~own_P).nonzero().squeeze(1)
+        personal_P = torch.repeat_interleave(torch.tensor(is_personal), torch.tensor(sizes)).to(
+            network.device
+        )
+        self.own_K, self.shared_S = personal_P.nonzero().squeeze(1), (~personal_P).nonzero().squeeze(1)
         self.P = len(self.shared_S)
         columns = list(itertools.starmap(slice, itertools.pairwise(itertools.accumulate(sizes, initial=0))))
-        head = list(itertools.compress(columns, own))
+        head = list(itertools.compress(columns, is_personal))
         self._columns = (head, [part for part in columns if part not in head])
         self.statistics = int((network.P - network.statistics <= self.shared_S).sum())
         self.initial_K = network.initial()[self.own_K]
-        """Initial values of the clients' own parameters."""
+        """Initial values of the clients' personal parameters."""
 
     def personal_rows(self, state: ClientState) -> Tensor:
         """Return the personal parameters of some clients, [C, K], which may be written in place."""
@@ -165,7 +167,7 @@ class PersonalLayers(Layout):
 
         Args:
             shared: shared parameters, [S] for all clients or [C, S].
-            own: the clients' own, [K] or [C, K].
+            own: personal parameters, [K] or [C, K].
 
         Returns:
             [P] if both are one row, else [C, P].
@@ -176,7 +178,7 @@ class PersonalLayers(Layout):
         return x
 
     def local(self, local: Local) -> Local:
-        """Return local training whose first ``head_steps`` steps change only the clients' own parameters."""
+        """Return local training whose first ``head_steps`` steps change only the personal parameters."""
         local = super().local(local)
         if not local.head_steps:
             return local
@@ -186,7 +188,7 @@ class PersonalLayers(Layout):
     def spread(
         self, optimizer: Optimizer | None, term: Term | None, pull: Pull | None
     ) -> tuple[Term | None, Pull | None]:
-        """Extend a term and a pull from the shared parameters to whole rows; they do not affect the clients' own.
+        """Extend a term and a pull from the shared parameters to full models, without effect on personal layers.
 
         Raises:
             ConfigError: the rule's own optimiser holds rows of shared parameters.
@@ -208,7 +210,7 @@ class PersonalLayers(Layout):
         return super().spread(optimizer, term, pull)
 
     def _numbers(self, value: float | Tensor) -> Tensor:
-        """A number or a column [C, 1], repeated for every shared parameter; zero for the others."""
+        """Repeat a number or a column [C, 1] over the shared columns of a full model, with zeros in the others."""
         column = value if isinstance(value, Tensor) else torch.tensor([value], device=self.own_K.device)
         return self._zero_pad(column.to(torch.float32).expand(*column.shape[:-1], len(self.shared_S)))
 
@@ -223,7 +225,7 @@ STEP, HEAD = "head_step", "head."
 
 @dataclass(frozen=True, eq=False)
 class HeadFirst(Optimizer):
-    """Moves only the clients' own layers in the first steps of a round, and only the shared ones after them.
+    """Moves only the personal layers in the first steps of a round, and only the shared ones after them.
 
     Both parts have their own state, as with two separate optimisers.
 
@@ -233,8 +235,8 @@ class HeadFirst(Optimizer):
     Args:
         lr: the optimiser's learning rate.
         optimizer: the optimiser that moves both parts.
-        steps: steps for the clients' own layers.
-        head: the columns of the clients' own layers.
+        steps: steps for the personal layers.
+        head: the columns of the personal layers.
         body: those of the shared layers.
     """
 
@@ -256,20 +258,22 @@ class HeadFirst(Optimizer):
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
         """Take the optimiser's step and undo it for the part that must not move. All clients are at the same step."""
         head = int(state[STEP][0, 0]) < self.steps
-        mine = {n.removeprefix(HEAD): r for n, r in state.items() if n != STEP and n.startswith(HEAD) == head}
+        active_state = {
+            n.removeprefix(HEAD): r for n, r in state.items() if n != STEP and n.startswith(HEAD) == head
+        }
         with freeze_columns(x_CP, self.body if head else self.head):
-            call_update(self.optimizer, x_CP, grad_CP, part_of(state, mine, HEAD if head else ""), lr)
+            call_update(self.optimizer, x_CP, grad_CP, part_of(state, active_state, HEAD if head else ""), lr)
         state[STEP] += 1
 
 
 def whole_model(server: Server) -> Tensor:
-    """The server's parameters, completed by the mean of the clients' own parameters, [P]."""
+    """Return the full model, [P]: the server's shared parameters and the mean of the clients' personal ones."""
     personal, shared_S = server.state.personal, server.x_P
     if personal is None:
         return shared_S
-    own_K = personal.columns_K
-    x_P = shared_S.new_empty(len(own_K) + len(shared_S))
-    mine_P = torch.zeros(len(x_P), dtype=torch.bool)
-    mine_P[own_K] = True
-    x_P[mine_P], x_P[~mine_P] = personal.mean_K, shared_S
+    columns_K = personal.columns_K
+    x_P = shared_S.new_empty(len(columns_K) + len(shared_S))
+    personal_P = torch.zeros(len(x_P), dtype=torch.bool)
+    personal_P[columns_K] = True
+    x_P[personal_P], x_P[~personal_P] = personal.mean_K, shared_S
     return x_P

@@ -1,4 +1,4 @@
-"""Requests for local training: the start, the steps, and the required result."""
+"""What a backend receives and returns for local training: starting models, the local step, and the result."""
 
 from __future__ import annotations
 
@@ -111,14 +111,14 @@ class LocalStep:
         """Step ``k`` of these clients, with its own learning rate as ``lr``."""
         if self.factor_CKG is None:
             return self
-        sizes = tuple(self.lr * coefficient(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)
-        lr = sizes[0] if len(sizes) == 1 else sizes
+        lrs = tuple(self.lr * coefficient(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)
+        lr = lrs[0] if len(lrs) == 1 else lrs
         return replace(self, lr=lr, factor_CKG=None)
 
 
 @contextmanager
 def freeze_columns(x_CP: Tensor, frozen: Sequence[slice]) -> Iterator[None]:
-    """Undo a step in some columns. Weight decay and momentum would move them even without a gradient."""
+    """Restore the ``frozen`` columns on exit, since weight decay and momentum move them even without a gradient."""
     before = [x_CP[:, columns].clone() for columns in frozen]
     yield
     for columns, values in zip(frozen, before, strict=True):
@@ -145,7 +145,7 @@ class Models(NamedTuple):
 
     @property
     def rows_VP(self) -> Tensor:
-        """The models as one tensor."""
+        """All V starting models as one matrix, [V, P]."""
         return self.table.rows_GP
 
     def of_clients(self) -> Tensor:
@@ -164,7 +164,7 @@ class Models(NamedTuple):
 
 
 class Participants(Protocol):
-    """Who trains: what the user's own code may learn of a ``Cohort``."""
+    """The attributes of a ``Cohort`` that user-defined training code may read."""
 
     round: int
     ids_C: np.ndarray
@@ -189,8 +189,8 @@ class LocalTraining:
         kept: optimiser state that clients keep from round to round, updated in place; None for new state.
         change: the result is the change by training, not the trained rows.
         weight_C: only the sum of the rows with these weights is needed; None for the rows. The sum of a single row
-            takes its place in ``x_CP``.
-        clients: who they are; None in trials of a backend.
+            overwrites that row in ``x_CP``.
+        clients: the cohort that trains; None when a backend is only tested or timed.
     """
 
     x_CP: Tensor
@@ -213,7 +213,7 @@ class LocalTraining:
         return isinstance(self.start, Tensor) and self.start.data_ptr() == self.x_CP.data_ptr()
 
     def build_result(self, reports: dict[str, Tensor]) -> Trained:
-        """The result once ``x_CP`` holds the trained rows."""
+        """Return the reports and, if requested, the weighted sum of the trained rows in ``x_CP``."""
         if self.weight_C is None:
             return Trained(reports, None)
         if len(self.x_CP) == 1:
@@ -235,12 +235,12 @@ class Trained(NamedTuple):
 
 
 def weighted_sum(rows: Tensor, weight_C: Tensor) -> Tensor:
-    """Σ_c w_c of the rows, of any shape."""
+    """Return Σ_c weight_C[c] * rows[c] for ``rows`` [C, ...]."""
     if len(rows) == 1:  # a block of a large model, for which BLAS makes two passes
         return torch.mul(rows[0], weight_C[0], out=large_vectors.for_result(rows[0], weight_C[0]))
     return torch.mv(rows.flatten(1).t(), weight_C).view(rows.shape[1:])
 
 
 def state_name(frozen: tuple[slice, ...] | None) -> str:
-    """Return the name of the optimiser's kept state. Each choice of layers has its own, as with separate optimisers."""
+    """Return the name under which optimiser state persists; each set of frozen layers has a separate state."""
     return "optimizer" if frozen is None else f"optimizer without {zlib.crc32(repr(frozen).encode()):x}"

@@ -1,7 +1,7 @@
-"""Plug-ins whose numbers differ between the rows of a stack: columns [C, 1] in place of plain numbers.
+"""Hyperparameters that differ between the rows of a vectorised batch: columns [C, 1] in place of plain numbers.
 
-The rows of a stack may belong to several experiments that differ only in numbers, such as learning rate or momentum.
-Code that works on part of a stack cuts these columns to that part.
+The rows may belong to several experiments that differ only in numbers, such as learning rate or momentum.
+Code that works on some of the rows slices these columns to match.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def with_columns(plugin: Any, **fields: Any) -> Any:
 
 
 def cut(value: Any, a: int, b: int) -> Any:
-    """A value for rows a..b-1: their part of a column or of a plug-in with columns; any other value unchanged."""
+    """Slice per-row hyperparameters to rows a..b-1, in a tensor or inside a plug-in; return other values unchanged."""
     if isinstance(value, float):
         return value
     if isinstance(value, Tensor):
@@ -51,11 +51,11 @@ def cut(value: Any, a: int, b: int) -> Any:
 
 
 def with_client_rows(optimizer: Any, clients: int, P: int, common: Collection[int]) -> Any:
-    """Return a rule's optimiser in which ``cut`` finds the tensors that have a row for each client.
+    """Return a rule's optimiser with its per-client tensors marked, so that ``cut`` slices them.
 
     Args:
-        optimizer: as a client function has made it.
-        clients: in the block.
+        optimizer: the optimiser that a client function made.
+        clients: number of clients in the block.
         P: length of the model, since a vector of this length belongs to all clients.
         common: ids of tensors that all clients have received, whatever their shape.
     """
@@ -68,6 +68,7 @@ def with_client_rows(optimizer: Any, clients: int, P: int, common: Collection[in
 
 
 def _mark_rows(optimizer: Any, rows_in: Callable[[Tensor], Tensor | None]) -> Any:
+    """Copy an optimiser with each tensor replaced by ``rows_in(tensor)`` and marked, unless that is None."""
     marked = set()
 
     def mark(tensor: Tensor) -> Tensor:

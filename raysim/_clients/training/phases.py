@@ -26,7 +26,7 @@ Given = tuple[Tensor, Tensor | None]
 
 @dataclass(frozen=True)
 class Phase:
-    """A training with other batches than those of the round.
+    """A training call with its own length or examples, and so with other batches than the round's local steps.
 
     Args:
         local: local training, with the phase's steps or epochs.
@@ -65,12 +65,12 @@ class Phase:
                 raise ConfigError(f"Cohort.train needs 1 or more whole steps or epochs, got {length!r}.")
             shuffle = (
                 bool(local.shuffle) if epochs else local.shuffle
-            )  # whole epochs leave nothing to go on with
+            )  # whole epochs leave no position to resume from
             local = replace(local, shuffle=shuffle, steps=steps and int(steps), epochs=epochs and int(epochs))
         return cls(local, None if on is None else _examples(worker, on))
 
     def require_targets(self, worker: ClientWorker, has_loss: bool) -> None:
-        """Refuse given targets that the experiment's loss would get, unless they are like those of the data."""
+        """Raise ConfigError if the experiment's loss would get targets unlike the data's in shape or dtype."""
         if self.given is None or has_loss:
             return
         y_N = self.given.y
@@ -85,7 +85,7 @@ class Phase:
         """Return the local steps of some clients, [C]."""
         examples, owner_C = self._source(worker, ids_C)
         steps_C = self.local.steps_of(examples.shards.sizes_N[owner_C])
-        if (np.diff(steps_C) > 0).any():  # a stack needs the clients with the most steps first
+        if (np.diff(steps_C) > 0).any():  # ``Batches`` needs the clients with the most steps first
             raise ConfigError("This rule trains for a number of epochs. Use Local.epochs instead of steps.")
         return steps_C
 
@@ -103,7 +103,7 @@ class Phase:
             worker: their data.
             ids_C: the clients.
             key_C: their keys.
-            place: where clients that keep their place go on; see ``Batches.from_batch``.
+            place: where each client resumes under ``Local.keeps_place``; see ``Batches.from_batch``.
             sequences: what clients that share the training set read next.
         """
         local = self.local
@@ -116,13 +116,13 @@ class Phase:
         return batches.from_batch(local, examples.shards.start_N[owner_C], *place)
 
     def _source(self, worker: ClientWorker, ids_C: np.ndarray) -> tuple[ShardedSet, np.ndarray]:
-        """Return the examples, and each client's shard of them."""
+        """Return the examples to train on, and the index of each client's shard in them, [C]."""
         if self.given is None:
             return worker.examples, ids_C
         return self.given, np.zeros_like(ids_C)
 
     def work(self, gradients: float) -> Extra:
-        """Return its computation, if a step takes so many gradients."""
+        """Return the phase's work for simulated time, if each step takes ``gradients`` gradients."""
         size = None if self.given is None else len(self.given.y)
         return Extra(
             gradients, self.local.epochs or 0, self.local.steps or 0, size, self.local.shuffles_across_rounds
@@ -130,7 +130,7 @@ class Phase:
 
 
 def _require_free_length(local: Local, tasks: Tasks) -> None:
-    """Refuse settings that decide themselves how long clients train."""
+    """Raise ConfigError if the rule is asynchronous or a setting of ``Local`` fixes how long clients train."""
     require_waiting(tasks)
     for field, is_set, cure in (
         ("train", local.train, "Give Local an optimiser instead"),
@@ -145,7 +145,7 @@ def _require_free_length(local: Local, tasks: Tasks) -> None:
 
 
 def require_waiting(tasks: Tasks) -> None:
-    """Refuse work that the clock of asynchronous rules cannot time."""
+    """Raise ConfigError under an asynchronous rule, whose simulated clock can only time the usual local steps."""
     if tasks.version_C is not None:
         raise ConfigError(
             "The clients of an asynchronous rule take the steps of Local on their own examples. Use epochs=, a number "
@@ -154,7 +154,7 @@ def require_waiting(tasks: Tasks) -> None:
 
 
 def given_inputs(worker: ClientWorker, x_N: Tensor, what: str) -> Tensor:
-    """Return a rule's inputs on the clients' device, if they are like those of the data."""
+    """Check that a rule's inputs have the shape of the data's, and return them on the worker's device."""
     worker.network.require_calls(what)
     few = worker.network.few
     assert few is not None
@@ -167,6 +167,7 @@ def given_inputs(worker: ClientWorker, x_N: Tensor, what: str) -> Tensor:
 
 
 def _examples(worker: ClientWorker, on: Given) -> ShardedSet:
+    """Check the (inputs, targets) that a rule gave, and return them as a training set with a single shard."""
     if not isinstance(on, (tuple, list)) or len(on) != 2:
         raise ConfigError(f"Cohort.train needs on=(inputs, targets), got {type(on).__name__}.")
     x_N = given_inputs(worker, on[0], "Cohort.train(on=...)")

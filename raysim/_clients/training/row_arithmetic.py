@@ -27,7 +27,7 @@ def is_one(a: Coefficient) -> bool:
 
 
 def some(a: Coefficient, index_A: Tensor) -> Coefficient:
-    """The coefficients of some rows."""
+    """Return the coefficients of the rows ``index_A``; a coefficient common to all rows is unchanged."""
     return a[index_A] if isinstance(a, Tensor) and a.dim() == 2 else a
 
 
