@@ -1,4 +1,4 @@
-"""The server's step for large models: on several cores with the bits of one, or on the GPU of this process.
+"""Speed up the server's optimiser step for large models: on several cores with identical results, or on a GPU.
 
 Both serve raysim's own optimisers alone. Those of users may create tensors on the CPU, draw random numbers or look at
 the whole row, so they take the plain step.

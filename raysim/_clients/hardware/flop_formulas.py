@@ -1,4 +1,4 @@
-"""Floating-point operations of matrix products, convolutions and attention, where torch's counter lacks or errs.
+"""FLOP formulas for matrix products, convolutions and attention, where torch's counter has none or a wrong one.
 
 A formula gets an operation's arguments and its result. A multiplication and its addition are two operations.
 """

@@ -1,6 +1,6 @@
-"""The global random generators of torch, NumPy and Python, from which users' own parts may draw.
+"""The global random generators of torch, NumPy and Python, from which user-defined components may draw.
 
-raysim's parts draw from ``_core/streams.py`` alone, so experiments without own parts do not pay for seeding.
+Built-in components draw only from ``_core/streams.py``, so experiments without user code do not pay for seeding.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from raysim._core.plugin import Plugin
 from raysim._core.warning_categories import ReproducibilityWarning
 
 T = TypeVar("T")
-TWICE = 1 << 26  # bytes of the largest result that is made a second time, to compare
+TWICE = 1 << 26  # bytes of the largest result that is computed a second time to check that it repeats
 _LEGACY: Any = np.random  # the functions of NumPy's global generator
 _MORE_PARTS: ContextVar[tuple[str, ...]] = ContextVar("more parts of seeds", default=())
 
 
 def has_own_code(value: Any) -> bool:
-    """Return whether a part or function, or any inside it, comes from outside raysim.
+    """Return whether a component or function, or any inside it, comes from outside raysim.
 
     Data and models do not count: they run before the rounds, and a network draws from its client's key.
     """
@@ -54,7 +54,7 @@ def has_own_code(value: Any) -> bool:
 
 @functools.cache
 def _create_cuda_generators() -> None:
-    """They exist only once CUDA is in use, so code that is the first to use it would draw without a seed."""
+    """Initialise CUDA so that its generators exist; otherwise the first code to use it would draw without a seed."""
     if torch.cuda.is_available():
         with contextlib.suppress(RuntimeError):  # a run on the CPU does not need the GPU to work
             torch.cuda.init()
@@ -62,7 +62,7 @@ def _create_cuda_generators() -> None:
 
 @contextlib.contextmanager
 def restored(locked: bool = True) -> Iterator[None]:
-    """Undo at the end of the context whatever was drawn in it. If ``locked``, other threads wait for that."""
+    """Restore all global generators on leaving the context. If ``locked``, other threads wait until then."""
     _create_cuda_generators()
     with torch_generator.hold_lock() if locked else contextlib.nullcontext():
         generators = (torch.default_generator, *torch.cuda.default_generators)
@@ -81,14 +81,14 @@ def restored(locked: bool = True) -> Iterator[None]:
 
 @contextlib.contextmanager
 def seeded(*parts: int | str | Tensor) -> Iterator[None]:
-    """Seed all generators inside the context with the key of these parts, and restore them afterwards."""
+    """Seed all generators inside the context with a hash of ``parts``, and restore them afterwards."""
     with restored():
         seed(*parts)
         yield
 
 
 def seed(*parts: int | str | Tensor) -> None:
-    """Seed all generators with the key of these parts, inside ``restored``."""
+    """Seed all generators with a hash of ``parts``. Call this inside ``restored``."""
     # All three are Mersenne Twisters: one seed would give them the same numbers.
     of_torch, of_numpy, of_python = (
         key % (1 << 63) for key in streams.integer_keys((*parts, *_MORE_PARTS.get()), 3)
@@ -119,13 +119,13 @@ def state() -> tuple[Any, ...]:
 def repeatable(call: Callable[[], T], arrays: Callable[[T], Any], what: str, cure: str) -> T:
     """Return the result of a call before the rounds, and warn if it depends on the state of the global generators.
 
-    It is not seeded, since programs may seed it themselves, and their stored runs must find the same data again.
+    The call is not seeded, since programs may seed it themselves, and their stored runs must find the same data again.
 
     Args:
         call: is made a second time if it draws from the generators or seeds them, unless its result is large.
         arrays: returns the arrays of its result.
-        what: the part that is called.
-        cure: what to do instead.
+        what: names the component that is called, for the warning.
+        cure: advice that ends the warning.
     """
     before, result = state(), call()
     if state() != before and sum(array.nbytes for array in arrays(result)) <= TWICE:

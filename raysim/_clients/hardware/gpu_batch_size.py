@@ -1,4 +1,4 @@
-"""Choose how many clients a GPU computes at once, from the memory and the numbers that a few of them take."""
+"""Choose how many clients a GPU computes at once, by measuring the memory and tensor sizes of a few of them."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ MOST_NUMBERS = 2**31 - 1  # in the output of a convolution: CUDA's depthwise ker
 
 
 class MemoryCost(NamedTuple):
-    """The memory that clients take for some work.
+    """The measured GPU memory per client for one kind of work.
 
     Args:
-        free: bytes for a stack.
+        free: bytes available to a batch of clients.
         sizes: numbers of examples of a typical and of a large client.
-        bytes_each: memory that each of them takes.
-        numbers_each: the largest output of a convolution for each of them.
+        bytes_each: bytes that each of these two clients needs.
+        numbers_each: elements in the largest output of a convolution, for each of the two.
     """
 
     free: int
@@ -40,9 +40,9 @@ class MemoryCost(NamedTuple):
     numbers_each: tuple[int, int] = (0, 0)
 
     def most(self, size: int) -> int:
-        """The number of clients in a stack whose largest has ``size`` examples: 1, 2, 3, 4, 6, 8, 12 and so on.
+        """Return how many clients fit into one batch if the largest of them has ``size`` examples.
 
-        Small differences between measurements do not change it.
+        The result is rounded down to 1, 2, 3, 4, 6, 8, 12 and so on, so that noise in measurements does not change it.
         """
         of_one = lambda each: max(1.0, float(np.interp(size, self.sizes, each)))
         fitting = min(self.free / of_one(self.bytes_each), MOST_NUMBERS / of_one(self.numbers_each))
@@ -54,15 +54,15 @@ class MemoryCost(NamedTuple):
 def stack_size(
     worker: ClientWorker, kind: Hashable, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]
 ) -> Callable[[int, int], int] | None:
-    """Return the largest number of clients in a stack that begins at a and ends before b; None for any number.
+    """Return a function (a, b) -> how many of the round's clients a..b-1 fit into one batch; None without a limit.
 
-    It depends neither on the round nor on the memory that happens to be free, so a resumed run has the same.
+    The limit depends neither on the round nor on the memory that happens to be free, so a resumed run has the same.
 
     Args:
         worker: the clients' data, network and memory.
-        kind: the work.
+        kind: identifies the work; each kind is measured once.
         plan: the round.
-        work: computes the clients of another plan, whose result is dropped, and returns copies of what they keep.
+        work: computes the clients of a test plan, discards the result, and returns copies of their persistent state.
     """
     if gpu_memory.usable(worker.device) is None or np.diff(plan.bounds).max() <= FEW:
         return None
@@ -73,7 +73,7 @@ def stack_size(
 
 
 def _cost(worker: ClientWorker, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]) -> MemoryCost:
-    """Measure typical and large clients in two local steps."""
+    """Measure the GPU memory of a few median-sized clients and of the largest ones, in two local steps."""
     usable = gpu_memory.usable(worker.device) or 0
     worker.release()
     baseline = worker.on_device
@@ -98,7 +98,7 @@ def _cost(worker: ClientWorker, plan: RoundPlan, work: Callable[[RoundPlan], Cli
         numbers_each.append(max(numbers, default=0))
         sizes.append(int(few.weight_C.max()))
         bytes_each.append(each + ORDER * int(_examples_seen(worker, few.ids_C).max()))
-    # Batches are drawn at once, for clients of later stacks too.
+    # The order of examples is drawn in advance, also for clients that are computed later.
     drawn = ORDER * min(DRAW, int(_examples_seen(worker, by_size).sum()))
     free = int(ROOM * usable) - baseline - drawn - worker.rows.bytes_on_device(kept)
     typical_and_large = ((each[0], each[1]) for each in (sizes, bytes_each, numbers_each))
@@ -107,7 +107,7 @@ def _cost(worker: ClientWorker, plan: RoundPlan, work: Callable[[RoundPlan], Cli
 
 @contextlib.contextmanager
 def _outputs_of_convolutions(worker: ClientWorker) -> Iterator[list[int]]:
-    """Yield a list that gets the numbers in each output. In a stack, a layer sees those of one client."""
+    """Yield a list that collects the size of each convolution's output. Under ``vmap`` it is that of one client."""
     numbers: list[int] = []
 
     def note(layer: nn.Module, inputs: Any, out: Any) -> None:
@@ -121,7 +121,7 @@ def _outputs_of_convolutions(worker: ClientWorker) -> Iterator[list[int]]:
 
 
 def _few(worker: ClientWorker, plan: RoundPlan, ids_C: np.ndarray) -> RoundPlan:
-    """The plan of some clients that take two steps at most."""
+    """Return a round plan in which the given clients take at most two local steps."""
     size_C = worker.examples.shards.sizes_N[ids_C]
     start_C = None if plan.tasks.start_C is None else np.zeros_like(ids_C)
     tasks = Tasks(np.minimum(worker.local.steps_of(size_C), 2), start_C=start_C)

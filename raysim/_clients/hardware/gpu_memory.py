@@ -20,7 +20,7 @@ Reports range from 300 to 700 MB, by GPU and release of CUDA. torch's limit does
 
 
 def why_none() -> str:
-    """Return why torch has no GPU in this process, to follow "but"."""
+    """Return why torch has no GPU in this process, as a clause that follows "but" in a message."""
     if sys.platform == "darwin":
         return "raysim uses CUDA only, not Apple's GPU"
     if not torch.backends.cuda.is_built():
@@ -61,7 +61,7 @@ def available() -> tuple[int, int]:
 
 
 def empty_cache(collect: bool = True) -> None:
-    """Return torch's cache to the driver, for which it is taken; ``collect`` frees the tensors in garbage first."""
+    """Release torch's cached GPU memory, which the driver counts as used; ``collect`` collects garbage first."""
     if not (torch.cuda.is_initialized() and torch.cuda.memory_reserved()):
         return
     if collect:
@@ -72,7 +72,7 @@ def empty_cache(collect: bool = True) -> None:
 
 @contextlib.contextmanager
 def emptying_cache() -> Iterator[None]:
-    """Empty the cache at the end of the context, so that later runs and other processes find room."""
+    """Empty the cache at the end of the context, so that later runs and other processes can use the memory."""
     try:
         yield
     finally:
@@ -87,7 +87,7 @@ def measure_peak(device: torch.device, work: Callable[[], T]) -> tuple[T, int]:
 
 
 def summary(device: torch.device) -> str:
-    """The memory that this process has taken, for an error; "" for a CPU."""
+    """Return a clause for error messages with the peak and usable GPU memory of this process; "" for a CPU."""
     may = usable(device)
     if may is None:
         return ""

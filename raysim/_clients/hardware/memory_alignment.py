@@ -1,4 +1,4 @@
-"""Align rows in memory, so that results do not depend on their address.
+"""Align flat parameter vectors (rows) in memory, so that results do not depend on their address.
 
 Matrix products may round differently for operands with another alignment. Rows in a store and vectors from files or
 messages could begin at any address; these functions make all of them begin at multiples of ``ALIGN`` bytes.
@@ -18,6 +18,6 @@ def align_tensor(tensor: Tensor) -> Tensor:
 
 
 def padded(width: int, dtype: torch.dtype = torch.float32) -> int:
-    """Numbers from the beginning of one row to the next, such that every row is aligned."""
+    """Return the row stride, in elements, with which every row of this width is aligned."""
     unit = ALIGN // dtype.itemsize
     return -(-width // unit) * unit

@@ -1,4 +1,4 @@
-"""Estimate the memory that an experiment needs, and refuse it if this machine cannot have enough."""
+"""Estimate the memory that an experiment needs, and reject the experiment if this machine has too little."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:  # queued jobs import this module, and must use little memory
     from raysim._core.local_training import Local
 
 OUTPUTS = 1 << 29  # bytes of outputs computed at once; losses and gradients take the same again
-STACKED = 1 << 30  # bytes of rows that the trials of a stack keep together, at most
+STACKED = 1 << 30  # maximum bytes of client state for all trials that are vectorised together
 _TOO_LARGE = re.compile(
     r"can't allocate|not enough memory|out of memory|overflow|array is too big|unable to allocate|"
     r"maximum (supported|allowed) dimension|negative dimension|invalid (buffer|storage) size",
@@ -41,7 +41,7 @@ def physical() -> float:
 
 
 def owner() -> str:
-    """Return what has the memory of ``physical``, for messages."""
+    """Return "this job" or "this machine", whichever sets the limit of ``physical``, for messages."""
     return (
         "this job"
         if memory_limit.limit() < physical_bytes() and "SLURM_JOB_ID" in os.environ
@@ -53,12 +53,12 @@ def require(what: str, needed: float, advice: str) -> None:
     """Check that this machine has enough memory.
 
     Args:
-        what: the part that needs it, for the error, such as "The data Digits".
-        needed: bytes, at least.
+        what: the component that needs it, for the error, such as "The data Digits".
+        needed: a lower bound on the bytes needed.
         advice: advice for the error message.
 
     Raises:
-        ConfigError: it has less.
+        ConfigError: the machine has less memory.
     """
     if needed > physical():
         raise ConfigError(
@@ -71,7 +71,7 @@ def explained(what: str, advice: str) -> Iterator[None]:
     """Turn failed allocations within this context into a ConfigError; other errors pass unchanged.
 
     Args:
-        what: the part that is built, for the error, such as "The model MLP".
+        what: the component that is built, for the error, such as "The model MLP".
         advice: advice for the error message.
     """
     try:
@@ -103,14 +103,14 @@ def visitors(clients: int, cohort: int, rounds: int) -> int:
 
 
 def require_kept(clients: int, numbers: int) -> None:
-    """Check that the rows that clients keep from round to round fit into memory.
+    """Check that the state that clients keep from round to round fits into memory.
 
     Args:
         clients: clients in this process.
-        numbers: numbers that each of them keeps.
+        numbers: float32 values that each of them keeps.
 
     Raises:
-        ConfigError: they do not fit.
+        ConfigError: the state does not fit.
     """
     what = f"The state that {clients:,} clients keep from round to round, {numbers:,} numbers each, "
     advice = "Use fewer clients or a smaller network, or a rule whose clients keep no models of their own."
@@ -131,7 +131,7 @@ def outputs_at_once(dataset: Dataset) -> int:
 def clients_at_once(dataset: Dataset, local: Local, sizes_N: np.ndarray, device: str = "cpu") -> int:
     """Return the maximum number of clients whose outputs are computed at once in a local step.
 
-    For the large blocks of a GPU the inputs count too, which are padded to the largest batch.
+    A GPU computes many clients at once, so there the inputs count too; they are padded to the largest batch.
     """
     largest = int(sizes_N.max(initial=1))
     examples = outputs_at_once(dataset)

@@ -1,4 +1,4 @@
-"""Divide work into stacks that fit into memory, and retry with smaller ones when memory runs out."""
+"""Divide clients or examples into batches that fit into memory, and retry with smaller ones when memory runs out."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ T = TypeVar("T")
 Unit = Literal["client", "example"]
 
 _NO_ENGINE = "unable to find (an engine|a valid cuDNN algorithm)"
-"""cuDNN's message when none of its algorithms has room for its workspace, or none suits the operation."""
+"""cuDNN's message when none of its algorithms has memory for its workspace, or none suits the operation."""
 _FULL = re.compile(f"can't allocate memory|out of memory|ALLOC(ATION)?_FAILED|{_NO_ENGINE}", re.IGNORECASE)
 """Messages of torch's allocators, of CUDA and of its libraries, in errors of several types."""
 _TOO_MANY = re.compile("canUse32BitIndexMath|32-bit index math|(less|more) than INT_MAX elements")
@@ -26,12 +26,12 @@ _TOO_MANY = re.compile("canUse32BitIndexMath|32-bit index math|(less|more) than 
 
 
 class Stacks:
-    """The largest number of clients, or of examples, that this process computes at once.
+    """Runs work in batches of clients or examples, and halves the batch size whenever memory runs out.
 
     Args:
-        device: where it computes.
-        release: frees memory that is otherwise kept for the next stack.
-        leave: moves other tensors from the device to the worker's memory; returns False if nothing is left to move.
+        device: the device that computes.
+        release: frees memory that is otherwise cached for the next batch.
+        leave: moves other tensors from the device to CPU memory; returns False if nothing is left to move.
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class Stacks:
     ) -> None:
         self.device, self.release, self.leave = device, release, leave
         self.most: dict[Hashable, int] = {}
-        """For each kind of work for which memory has run out."""
+        """The largest batch size for each kind of work for which memory has run out."""
         self._told = False
 
     def over(
@@ -55,16 +55,16 @@ class Stacks:
         """Yield ``attempt(a, b)`` for consecutive ranges that cover begin..end-1.
 
         If memory runs out, half as many are tried, for this kind of work from then on. If it does not even suffice for
-        one, rows and data leave the device.
+        one, client state and data move to CPU memory.
 
         Args:
             kind: the work; kinds take different amounts of memory.
             begin: the first client or example.
             end: one past the last.
             attempt: computes a..b-1. It must have no lasting side effects, since it may fail and be called again.
-            most: the largest stack that should begin at a and end before b; None for any size.
+            most: returns the largest batch size for the range a..b-1; None for no limit.
             unit: what is counted.
-            together: rows of one client, if each has several; stacks have whole clients where these fit.
+            together: parameter vectors per client; those of one client stay in the same batch if they fit.
 
         Raises:
             ConfigError: memory does not even suffice for one.
@@ -79,7 +79,7 @@ class Stacks:
                 if not out_of_memory(error):
                     raise
                 result, reason = [], str(error)
-            if not result:  # the error is gone, and with it the references to the stack's tensors
+            if not result:  # the error is gone, and with it the references to the batch's tensors
                 text = too_large(unit, self.device, reason)
                 if self._free() and again != (a, b):  # uncollected garbage held the memory
                     again = a, b
@@ -98,11 +98,11 @@ class Stacks:
                 slower = "with rows and data in main memory" if left else f"with {b - a} at once"
                 text = f"Out of memory with {failed} {unit}s at once on {self.device}: continuing {slower}."
                 warnings.warn(text, GpuMemoryWarning, stacklevel=2)
-            yield result.pop()  # keep nothing while the next stack is computed
+            yield result.pop()  # keep nothing while the next batch is computed
             a = b
 
     def alone(self, work: Callable[[], T]) -> T:
-        """Return ``work()``; if there is no memory for it, rows and data leave the device first."""
+        """Return ``work()``; if memory runs out, move client state and data to CPU memory and try again."""
         (result,) = self.over("", 0, 1, lambda a, b: work())
         return result
 
@@ -117,7 +117,7 @@ class Stacks:
 
 
 def _end(a: int, end: int, most: int, together: int) -> int:
-    """Return the end of the stack that begins at ``a``, so that the stacks up to ``end`` have about equal sizes."""
+    """Return the end of the batch that begins at ``a``, so that the batches up to ``end`` have about equal sizes."""
     if most < together or end - a < together:
         end, together = min(end, (a // together + 1) * together), 1
     units = (end - a) // together
@@ -126,7 +126,7 @@ def _end(a: int, end: int, most: int, together: int) -> int:
 
 
 def out_of_memory(error: BaseException) -> bool:
-    """Return whether an error means that memory ran out, on a GPU or on the CPU, or that a kernel's indices did."""
+    """Return whether an error means that GPU or CPU memory ran out, or that a tensor exceeds 32-bit indexing."""
     return isinstance(error, (MemoryError, torch.OutOfMemoryError)) or (
         isinstance(error, RuntimeError) and bool(_FULL.search(str(error)) or _TOO_MANY.search(str(error)))
     )

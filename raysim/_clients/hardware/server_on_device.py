@@ -1,4 +1,4 @@
-"""What the server keeps between its steps on the GPU of a worker in its own process."""
+"""Keep the server's model and optimiser state on the GPU between rounds, if the worker is in the same process."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NO_ROOM = "The GPU has no room for the server's optimiser, which continues on th
 
 
 class StateOnDevice(Mapping[str, Tensor]):
-    """An optimiser's state on a GPU. An entry moves to the CPU when it is read, so no reader meets the device.
+    """An optimiser's state on a GPU. An entry moves to the CPU when it is read, so readers see only CPU tensors.
 
     Args:
         tensors: the entries, wherever they are.
@@ -41,7 +41,7 @@ class StateOnDevice(Mapping[str, Tensor]):
 
 
 class ServerOnDevice:
-    """The optimiser's state after the last step, and a copy of the model that it gave.
+    """The server optimiser's state after its last step, and a GPU copy of the resulting model.
 
     Attributes:
         state: None before the first step.
@@ -75,14 +75,14 @@ class ServerOnDevice:
         self._copy_P = None
 
     def leave(self) -> None:
-        """Leave the GPU for the rest of the run."""
+        """Move the server's optimiser to the CPU for the rest of the run, with a warning."""
         self.clear()
         self.has_left = True
         warnings.warn(NO_ROOM, GpuMemoryWarning, stacklevel=2)
 
 
 def on_host(row: Tensor) -> Tensor:
-    """Return a tensor on the CPU; a large one in the memory that the run reuses."""
+    """Return a tensor on the CPU. A large one is copied into the run's pool of reusable buffers."""
     if row.is_cpu:
         return row
     return large_vectors.empty(torch.empty(0, dtype=row.dtype, device="cpu"), row.shape).copy_(row)

@@ -2,23 +2,23 @@
 
 ``prepare`` in _coordinator/prepare.py has the order: ``Simulation.initial_model`` builds and copies the network,
 ``prove_network`` checks it, and ``choose_execution`` picks a backend. _clients/worker.py makes the copy that trains,
-and _coordinator/audit holds it to PyTorch. A network that fails a check trains in plain copies
-(user_training/plain_network.py).
+and _coordinator/audit compares it with PyTorch. A network that fails a check trains in ordinary module copies
+(user_training/plain_network.py). A *row* is one client's flat parameter vector.
 
 Checks before a run:
-    copying.py                     copies the network, or refuses one that cannot train as a row
+    copying.py                     copies the network, or rejects one that cannot train as a row
     gradient_hooks.py              hooks on gradients, which torch does not copy
     parametrized.py                pickles layers with parametrisations
     train_eval_modes.py            which layers stay in evaluation mode, and what a change of mode does
     checks/                        checks of a user's network before a run
 
 Calling the network:
-    functional_call.py             NetworkFunction: the network as a pure function, which the engine calls
+    functional_call.py             NetworkFunction: the network as a pure function, which the backends call
     client_view.py                 Net: one client's network for a rule's functions, with its features and its head
     classifier_outputs.py          whether outputs are logits or probabilities
-    layers/                        other ways to compute torch's layers: for stacks, padded batches, CPUs and GPUs
+    layers/                        other ways to compute torch's layers: for vmap, padded batches, CPUs and GPUs
     per_example_gradients.py       each example's gradient, from one backward pass for a batch
-    batch.py                       one batch for each client of a stack
+    batch.py                       the minibatches of clients that take a step together
     packed_inputs.py               packs several inputs into one row per example
     random_functions.py            dropout and torch.rand, drawn from the client's key; dropout_keys.py does so on a GPU
     running_statistics.py          batch normalisation
@@ -31,6 +31,7 @@ Networks that train without autograd:
 Utilities:
     export.py                      saves a network as weights, or as a program that runs without raysim
     export_check.py                compares a saved network, loaded by its reader, with the trained one
+    hidden_matrices.py             finds the weight matrices other than embeddings and the output layer
     tensors.py                     converts arrays to tensors
     torch_generator.py             locks and seeds torch's global generator
 """

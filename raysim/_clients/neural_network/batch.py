@@ -1,4 +1,4 @@
-"""One batch for each client of a stack."""
+"""The minibatches of several clients that take a local step together."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rest of a ``state_dict`` in a row: buffers and frozen parameters that the user's own training code changes.
+"""Store buffers and frozen parameters that user code changes in a client's row, its flat parameter vector.
 
 Nobody declares them. A run begins without any, and a client that changes one raises ``StateChanged``; the run then
 begins again with it (``_coordinator/restarts.py``). So what never changes takes no memory in rows, and no traffic.

@@ -1,4 +1,4 @@
-"""What a classifier returns: logits, or what a softmax or a sigmoid has made of them. K is the number of classes.
+"""Tell whether a classifier returns logits or the result of a softmax or sigmoid. K is the number of classes.
 
 Rules that shift scores or compare predictions are defined on logits, and would be wrong on anything else.
 """

@@ -1,4 +1,4 @@
-"""Copy a network, or refuse one that cannot train as a row of numbers.
+"""Copy a network, and reject one that cannot be trained as a flat parameter vector.
 
 A client's parameters are one row of float32 numbers, which replace the parameters of a copy of the network in every
 call. Each parameter therefore needs values, a fixed shape and memory of its own.

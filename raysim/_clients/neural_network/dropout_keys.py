@@ -1,4 +1,4 @@
-"""The keys of local steps on a GPU, and dropout's masks for several steps at once.
+"""Compute the random keys of local steps on a GPU, and dropout masks for several steps at once.
 
 A hash is a dozen small operations for each part of its key, and a GPU needs a launch for each. So the worker hashes the
 keys, and the GPU computes a layer's masks for the next steps together. They are the masks of ``streams.mask``.

@@ -1,9 +1,12 @@
 """Call a network and its loss as functions of one client's parameters.
 
-``x_P``, a client's row, holds the trainable parameters in the order of ``named_parameters()``, followed by the running
-statistics of batch normalisation (see ``running_statistics.py``) and all else that changes
-(``buffers_and_frozen_weights.py``). One ``torch.split`` cuts it into named tensors: slicing it for each layer would
-allocate a full-length zero vector per layer in the backward pass.
+A client's *row* ``x_P`` is a flat vector of P numbers. It holds the trainable parameters in the order of
+``named_parameters()``, followed by the running statistics of batch normalisation (see ``running_statistics.py``) and
+all other tensors that training changes (``buffers_and_frozen_weights.py``). One ``torch.split`` cuts it into named
+tensors: slicing it for each layer would allocate a full-length zero vector per layer in the backward pass.
+
+A *key* is an int64 tensor that determines random numbers, as in JAX. Suffixes give shapes: B or n counts examples,
+C clients, and S running statistics.
 """
 
 from __future__ import annotations
@@ -65,7 +68,7 @@ HALF = (torch.bfloat16, torch.float16)
 EVALUATION = "evaluation"
 """The key for random numbers outside training."""
 FEW = 2
-"""Number of inputs that show the shape a network takes."""
+"""Number of sample inputs that are used to find the input shape of a network."""
 Output = str | int | None
 """Key, attribute or position of the scores in what a network returns; None if it returns only them."""
 ClientLoss = Callable[[dict[str, Tensor], Tensor, Tensor, Tensor | None, Tensor | None], Tensor]
@@ -84,19 +87,20 @@ class NetworkFacts:
         channels_last: images may use the memory format channels last on a CPU (see ``CpuLayers``).
         series: the network takes [B, length, features] although the data are images with one channel, [B, 1, ...].
         inputs: inputs that it takes by keyword; () if it takes one tensor.
-        output: its scores or predictions among what it returns.
+        output: the key, attribute or position of the scores or predictions in what it returns.
         replaced: some layers may use faster functions on a CPU (see ``CpuLayers``).
         unused: trainable parameters that got no gradient, as under ``torch.no_grad``.
         labels: start and end of the columns of the inputs over which its own loss is a mean, leaving out -100; ()
             if all examples weigh alike.
-        uncalled: why only the user's functions call the network; "" if raysim can.
-        state: what else a row holds in the backend "own"; None in the other backends, with their limits on layers, and
-            in runs that an earlier release began.
-        keeps_form: an earlier release began the run, so it goes on as it is if an audit fails.
+        uncalled: the reason why only the user's functions can call the network; "" if raysim can call it too.
+        state: the buffers and frozen parameters that a row also holds in the backend "own". None in the other backends,
+            which support fewer layers, and in runs that an earlier release began.
+        keeps_form: an earlier release began the run, so it keeps its backend even if the comparison with plain
+            PyTorch fails.
         may_factor: the backend "fused" may factor the first layer, which rounds differently; False in runs that began
             without that.
-        skips_padding: likewise for its gradients on all examples of unequal clients.
-        sums_updates: likewise for the sums of a user's client function; see ``plain_updates.py``.
+        skips_padding: likewise, whether it may skip padding in full-batch gradients of clients of unequal size.
+        sums_updates: likewise, whether it may sum the updates of a user's client function; see ``plain_updates.py``.
     """
 
     dropouts: tuple[tuple[int, ...], ...] = ()
@@ -119,11 +123,11 @@ class NetworkFacts:
 
     @property
     def plain(self) -> str:
-        """See ``SharedState``."""
+        """Why the network must train in ordinary module copies; "" if it need not. See ``SharedState``."""
         return self.state.plain if self.state else ""
 
     def to_json(self) -> dict[str, Any]:
-        """Return plain data."""
+        """Return the fields as a dictionary that JSON can store."""
         return asdict(self)
 
     @classmethod
@@ -156,13 +160,13 @@ class NetworkFunction:
     Args:
         module: the network. It is copied (except for the memory of frozen parameters), and the copy's dropout layers
             are replaced by ones that draw from a key.
-        loss: measures the outputs.
+        loss: the loss function.
         device: where to compute.
         facts: how to call the network.
-        inputs: a few inputs of the data, [n, ...], which decide whether the network is a chain.
+        inputs: a few inputs of the data, [n, ...], which decide whether the network is a chain of linear layers.
 
     Raises:
-        ConfigError: the network cannot train as a row of numbers.
+        ConfigError: the network cannot be trained as a function of a flat parameter vector.
     """
 
     channels = old_names.Attribute("on_cpu")
@@ -178,7 +182,7 @@ class NetworkFunction:
         facts = facts or NetworkFacts()
         self.loss, self.device = loss, torch.device(device)
         self.autocast = False  # whether to compute losses in bfloat16
-        # The kind of device whose functions a stack replaces; a trial may be on another device than the run:
+        # The device type that selects replacement functions under vmap; checks may use another device than the run:
         self.target = self.device.type
         self.module = copy_network(module, share_frozen=True)
         if facts.state is None:
@@ -204,11 +208,11 @@ class NetworkFunction:
                 "The model has no trainable parameters. Give it at least one with requires_grad=True."
             )
         self.averaged = state.averaged
-        """The last tensors of a row, which count as running statistics."""
+        """Names of the last tensors of a row, which have no gradient and are averaged like running statistics."""
         named |= {name: tensor_named(self.module, name) for name in self.averaged}
         kinds = {named[name].dtype for name in trained}
         self.dtype = kinds.pop() if facts.state is not None and len(kinds) == 1 else torch.float32
-        """The precision in which the user's own code trains, if the parameters agree, and so of real inputs."""
+        """The dtype of floating-point inputs: float32, or the parameters' common dtype if user code trains them."""
         self.names = list(named)
         self.unset = {name: torch.Size(shape) for name, shape in state.unset}
         """The shapes of those averaged buffers that get their first values in training."""
@@ -220,7 +224,7 @@ class NetworkFunction:
         """The columns of each trainable parameter."""
         self.unused: Sequence[str] = ()
         """The parameters that got no gradient in the last call of ``gradient``."""
-        # The last columns of a row, this many, are running statistics:
+        # The number of columns at the end of a row that hold running statistics:
         self.statistics = sum(self.sizes[len(trained) :])
         self.chain = None if facts.uncalled or facts.inputs else find_chain(self.module, loss, inputs)
         if self.averaged or self.dtype != torch.float32:
@@ -237,7 +241,7 @@ class NetworkFunction:
         self.set_facts(facts)
 
     def set_facts(self, facts: NetworkFacts) -> None:
-        """Call the network in this way from now on."""
+        """Set the facts that determine how the network is called, and forget the cached results of checks."""
         self.facts = facts
         self._verdicts: dict[tuple[Any, ...], Any] = {}
         self.on_cpu.channels_last, self.on_cpu.replaced = facts.channels_last, facts.replaced
@@ -260,16 +264,16 @@ class NetworkFunction:
             )
 
     def activations(self, weight: Callable[[nn.Module], int] = lambda layer: 1) -> float:
-        """Return how many numbers the network's layers put out for one example; 0 if no inputs were given.
+        """Return the number of activations in all layers for one example; 0 if no inputs were given.
 
         Args:
-            weight: how often each number of a layer counts.
+            weight: returns the factor by which a layer's activations are counted.
         """
         if self.few is None or self.facts.uncalled:
             return 0
         few = self.few
         length = 1
-        if getattr(self.module, "takes_any_length", False):  # a whole window may not fit
+        if getattr(self.module, "takes_any_length", False):  # a full-length sequence may not fit into memory
             length = few.shape[1]
             few = few[:, :1]
         call = lambda: self.eval_outputs(self.initial(), few.to(self.device, copy=True))
@@ -277,12 +281,12 @@ class NetworkFunction:
 
     @property
     def keyed(self) -> bool:
-        """Whether local steps need keys, which also mark a batch as one to train on."""
+        """Whether local steps need random keys, which also mark a batch as one to train on."""
         return self.chain is None
 
     @property
     def draws(self) -> bool:
-        """Whether the network draws from the keys of its local steps."""
+        """Whether the network draws random numbers in training, as for dropout."""
         return bool(self.dropouts or self.facts.draws)
 
     def initial(self) -> Tensor:
@@ -293,7 +297,7 @@ class NetworkFunction:
         return torch.cat([part.reshape(-1) for part in parts])
 
     def part(self, name: str, tensor: Tensor) -> Tensor:
-        """Return what a row holds for a tensor of the network, in any precision."""
+        """Return the values that a row stores for a named tensor, not yet cast; ``UNSET`` if it has none yet."""
         shape = self.unset.get(name)
         if shape is None or is_set(tensor, self.parameters.unset[name], shape):
             return as_real(tensor.detach())
@@ -310,7 +314,7 @@ class NetworkFunction:
         return bool(self.facts.labels) or isinstance(self.loss, MarkedCrossEntropy)
 
     def tokens(self, x: Tensor, y: Tensor) -> Tensor:
-        """Return the number of each example's labels that count, if ``by_token``: [B] or [C, B]."""
+        """Return how many labels of each example are not -100, if ``by_token``: [B] or [C, B]."""
         labels = x[..., slice(*self.facts.labels)] if self.facts.labels else y
         return (labels != HIDDEN).sum(-1)
 
@@ -322,7 +326,7 @@ class NetworkFunction:
         return (loss_B * tokens_B).sum() / tokens_B.sum().clamp(min=1e-30)  # all may be padding
 
     def shares(self, x_B: Tensor, y_B: Tensor, size: int) -> list[float]:
-        """Return the share in a step's loss of each of its batches of this size."""
+        """Split a step's examples into micro-batches of this size, and return the weight of each in the loss."""
         if not self.by_token:
             return [len(y) / len(y_B) for y in y_B.split(size)]
         tokens_B = self.tokens(x_B, y_B).cpu()
@@ -375,7 +379,7 @@ class NetworkFunction:
         return out.expand(len(x_B)) if self.loss.of_network else out
 
     def loss_of(self, module: nn.Module, x_B: Tensor, y_B: Tensor) -> Tensor:
-        """Return the mean loss of such a copy on a batch."""
+        """Return the mean loss of an ordinary copy of the network on a batch."""
         out = self.outputs_of(module, x_B)
         if self.loss.of_batch:
             return self.loss.whole_batch(out, y_B.clone()).sum()
@@ -448,7 +452,9 @@ class NetworkFunction:
             except RuntimeError as error:
                 if not (torch.cuda.is_initialized() and ON_TWO_DEVICES.search(str(error))):
                     raise
-            self._needs_default_device = True  # only now, since it adds a call of Python to every operation
+            self._needs_default_device = (
+                True  # only after a failure: it adds a Python call to every operation
+            )
         with WithoutGpu() if self.device.type == "cpu" else self.device:
             return function(*args)
 
@@ -486,7 +492,9 @@ class NetworkFunction:
         half = torch.is_autocast_enabled(kind)
         if self.target == "cpu":
             return ReplacedFunctions(IN_HALF_ON_CPUS) if half else contextlib.nullcontext()
-        return ReplacedFunctions({f: in_half(own, kind) for f, own in ON_GPUS.items()} if half else ON_GPUS)
+        return ReplacedFunctions(
+            {f: in_half(gpu_f, kind) for f, gpu_f in ON_GPUS.items()} if half else ON_GPUS
+        )
 
     def inputs(self, x_B: Tensor) -> dict[str, Tensor]:
         """Return the network's arguments by keyword; the key "" stands for its first argument."""
@@ -511,7 +519,7 @@ class NetworkFunction:
         """Set the mode for a batch (training if it has keys), and return the keys if the network draws from them.
 
         Args:
-            batch: the next one.
+            batch: the batch that is computed next.
             alone: whether clients pass through the network one by one.
         """
         self.on_cpu.active = alone
@@ -587,7 +595,7 @@ class NetworkFunction:
 
     @torch.no_grad()
     def evaluate(self, x_P: Tensor, x_n: Tensor, y_n: Tensor) -> tuple[float, float | None, int]:
-        """Return the sum of losses, the sum of hits (None if accuracy is undefined) and the number of examples."""
+        """Return the summed loss, the number of correct outputs (None if undefined) and the number of examples."""
         loss_n, hits_n = self.loss_and_hits(self.eval_outputs(x_P, x_n), y_n)
         total = lambda value_n: value_n.sum(dtype=torch.float64).item()
         return total(loss_n), None if hits_n is None else total(hits_n), len(y_n)
@@ -607,10 +615,10 @@ class NetworkFunction:
 
 
 class ClientParameters:
-    """Put one client's numbers into the network's own parameters while that client computes.
+    """Swaps one client's values into the network's ``nn.Parameter`` objects while that client computes.
 
     A network may use a parameter without its layer: from a list or a ``functools.partial`` made in ``__init__``, or
-    when ``torch.utils.checkpoint`` recomputes a layer in the backward pass. These uses must see the client's numbers
+    when ``torch.utils.checkpoint`` recomputes a layer in the backward pass. These uses must see the client's values
     and contribute to its gradient.
 
     Args:
@@ -647,11 +655,11 @@ class ClientParameters:
 
         Args:
             named: values by name; they are not copied.
-            train: whether a gradient by the parameters is needed.
+            train: whether gradients with respect to the parameters are needed.
         """
         for name in self._averaged:  # a layer may have replaced its buffer in the last call
-            owner, _, own = name.rpartition(".")
-            setattr(self._module.get_submodule(owner), own, self.named[name])
+            owner, _, attribute = name.rpartition(".")
+            setattr(self._module.get_submodule(owner), attribute, self.named[name])
         self._set(list(self.cast_parts(named).values()), train)
         self.present = present = dict(self.named)
         try:
@@ -671,9 +679,9 @@ class ClientParameters:
 
 
 SHARE = 0.1
-"""Noise in trial parameters, relative to 1 / sqrt(inputs of a unit), which keeps the scale of activations."""
+"""Noise in ``trial_parameters``, relative to 1 / sqrt(inputs of a unit), which keeps the scale of activations."""
 DRAWN = 4099
-"""Random numbers to draw and repeat; a prime, so that units get different ones."""
+"""Length of the noise vector that is tiled over a row; a prime, so that units get different noise."""
 
 
 def trial_parameters(network: NetworkFunction, number: int = 0) -> Tensor:
@@ -700,7 +708,7 @@ def _noise(number: int) -> Tensor:
 
 
 def parts(out: Any) -> dict[str | int, Any]:
-    """Return what a network returned by key, attribute or position."""
+    """Return the items of a network's output as a dictionary, by key, attribute or position."""
     if isinstance(out, Mapping):
         return dict(out)
     if isinstance(out, (tuple, list)):
@@ -715,14 +723,14 @@ def selected(out: Any, output: Output) -> Any:
 
 def call_with(module: nn.Module, state: dict[str, Tensor], args: Any, named: Any) -> Any:
     """Call a network with these tensors in place of its own."""
-    if isinstance(module, nn.DataParallel):  # which functional_call refuses
+    if isinstance(module, nn.DataParallel):  # which functional_call rejects
         module = module.module
         state = {name.removeprefix("module."): tensor for name, tensor in state.items()}
     return functional_call(module, state, args, named, tie_weights=False)
 
 
 def _layers_to_switch(module: nn.Module) -> list[nn.Module]:
-    """Return all layers if setting ``training`` is all that ``train`` does; none if one has its own way."""
+    """Return all layers if setting ``training`` is all that ``train`` does; [] if any layer overrides it."""
     layers = list(module.modules())
     plain = (
         type(layer).train is nn.Module.train and "train" not in vars(layer) and "training" in vars(layer)
@@ -732,32 +740,32 @@ def _layers_to_switch(module: nn.Module) -> list[nn.Module]:
 
 
 def _tied(module: nn.Module, names: list[str]) -> dict[str, str]:
-    """Return further names of tied parameters -> the first name.
+    """Return a map from each further name of a tied parameter to its first name.
 
     A layer that is used under two names counts once: ``functional_call`` would treat it as two, and leave the
     parameters of the call in the second.
     """
     first = {p: name for name, p in module.named_parameters() if name in set(names)}
-    place = lambda name: (id(module.get_submodule(name.rpartition(".")[0])), name.rpartition(".")[2])
-    places = {place(name) for name in first.values()}
+    slot = lambda name: (id(module.get_submodule(name.rpartition(".")[0])), name.rpartition(".")[2])
+    slots = {slot(name) for name in first.values()}
     tied = {}
     for name, p in module.named_parameters(remove_duplicate=False):
-        if p in first and place(name) not in places:
-            places.add(place(name))
+        if p in first and slot(name) not in slots:
+            slots.add(slot(name))
             tied[name] = first[p]
     return tied
 
 
 def tensor_named(module: nn.Module, name: str) -> Tensor:
     """Return a parameter or buffer of a network."""
-    owner, _, own = name.rpartition(".")
-    return getattr(module.get_submodule(owner), own)
+    owner, _, attribute = name.rpartition(".")
+    return getattr(module.get_submodule(owner), attribute)
 
 
 def layer_outputs(
     module: nn.Module, call: Callable[[], object], weight: Callable[[nn.Module], int] = lambda layer: 1
 ) -> int:
-    """Return how many numbers a network's layers put out during a call, each times the weight of its layer."""
+    """Return the number of activations of a network's leaf layers during a call, each times its layer's weight."""
     sizes: list[int] = []
     count = lambda layer, inputs, out: sizes.append(
         weight(layer) * out.numel() if isinstance(out, Tensor) else 0

@@ -1,9 +1,12 @@
 """Train chains of linear layers without autograd.
 
 With z_l = h_{l-1} W_l^T + b_l and h_l = phi(z_l), the gradient of W_l is (dL/dz_l)^T h_{l-1}: one batched product per
-layer for a whole stack of clients. ``baddbmm`` scales this product and adds it directly to the weights or the momentum,
+layer for a whole batch of clients. ``baddbmm`` scales this product and adds it directly to the weights or the momentum,
 so no gradient is stored and no graph is built. On a CPU this is the fastest way to train such networks. Frozen layers
 only pass the gradient on.
+
+A *row* is one client's flat parameter vector. Suffixes give shapes: C counts clients, P parameters, B or n examples,
+I a layer's inputs, O or H its outputs, and T or V models.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ ACTIVATIONS = {
 }
 """Activation -> (its in-place function, its backward pass from the output's gradient and the output)."""
 SMALL = 4096
-"""Layers with at most this many weights add their gradients faster from separate memory (measured)."""
+"""Layers with at most this many weights are faster with ``bmm`` and ``add_`` than with ``baddbmm_`` (measured)."""
 
 
 @dataclass(frozen=True)
@@ -63,7 +66,7 @@ class Layer:
 
 
 class Chain:
-    """Forward and backward pass of a chain of linear layers, for all rows at once.
+    """Forward and backward pass of a chain of linear layers, for a batch of clients at once.
 
     Args:
         layers: from input to output.
@@ -88,7 +91,7 @@ class Chain:
         """Set target <- beta target + alpha gradient in every layer.
 
         Args:
-            weights: where to compute the gradient.
+            weights: weight and bias of each layer, at which the gradient is computed.
             targets: what to update, often the weights themselves.
             beta: a number, or a column [C, 1].
             alpha: a number, or a column [C, 1].
@@ -133,7 +136,7 @@ class Chain:
         clip: float,
         batch: Batch,
     ) -> Tensor:
-        """Add the weighted sum of the examples' gradients, each shortened to the norm ``clip``; return the loss [C].
+        """Add the weighted sum of the examples' gradients, each clipped to the norm ``clip``; return the loss [C].
 
         An example's gradient of a layer is z h^T, so its norm is |z| |h|.
         """
@@ -167,7 +170,7 @@ class Chain:
         return self.complete_outputs(layers, h_THn)
 
     def complete_outputs(self, layers: list[tuple[Tensor, Tensor | None]], h_THn: Tensor) -> Tensor:
-        """Return ``outputs_of_models`` from the products with the first weights, which it overwrites."""
+        """Finish ``outputs_of_models``, given the first layer's outputs without bias, which are overwritten."""
         (_, bias_TH), *others = layers
         if bias_TH is not None:
             h_THn.add_(bias_TH.unsqueeze(2))
@@ -185,7 +188,7 @@ class Chain:
         return _mean(loss_and_gradient(self.loss, out_COB, batch.y_CB)[0], batch)
 
     def input_gradient(self, weights: list[tuple[Tensor, Tensor | None]], batch: Batch) -> Tensor:
-        """Return the gradient of each example's loss by its input, [C, B, ...]."""
+        """Return the gradient of each example's loss with respect to its input, [C, B, ...]."""
         inputs, out_COB = self._forward(weights, batch.x_CB)
         z_COB = loss_and_gradient(self.loss, out_COB, batch.y_CB)[1]
         for l in range(len(self.layers) - 1, 0, -1):
@@ -227,7 +230,7 @@ def _accumulate(
 ) -> None:
     """Set target <- beta target + alpha gradient for the weight and bias of one layer with z = W h + b.
 
-    If alpha is None, z already contains each row's own alpha. Such stacks may have hundreds of rows, and ``baddbmm_``
+    If alpha is None, z already contains each row's alpha. Such batches may have hundreds of rows, and ``baddbmm_``
     makes one call per row if the rows are not contiguous, so gradients of small layers are computed separately and then
     added.
     """
@@ -313,7 +316,7 @@ def _find_layers(parts: list[nn.Module], loss: Loss) -> Chain | None:
 
 
 def chain_of(stages: Sequence[Stage], loss: Loss) -> Chain | None:
-    """Return the stages of a network with a forward of its own as a chain; None if they are not one."""
+    """Return the traced stages of a network with a custom ``forward`` as a chain; None if they are not one."""
     kinds, layers = {Activation(kind.__name__.lower()): kind for kind in ACTIVATIONS}, list[Layer]()
     for stage in stages:
         if isinstance(stage, LinearStage) and stage.bias in (NONE, stage.weight + stage.products):
@@ -349,7 +352,7 @@ def _weights(layer: nn.Linear) -> list[nn.Parameter]:
 
 
 def has_gradient(loss: Loss) -> bool:
-    """Return whether a loss, and every loss in it, has a ``with_gradient`` that belongs to its ``per_example``.
+    """Return whether a loss, and every loss in it, has a ``with_gradient`` that matches its ``per_example``.
 
     A user's subclass may override ``per_example`` and inherit the old gradient.
     """
@@ -405,7 +408,7 @@ def joint_gradient(
 def _joint_forward(
     layer: Layer, weight_VOI: Tensor, bias_VO: Tensor | None, h_nI: Tensor, pieces: list[slice]
 ) -> Tensor:
-    """Return one layer's outputs, [n, out]."""
+    """Return one layer's outputs, [n, out], where the examples in ``pieces[v]`` use the weights of model v."""
     out_nO = h_nI.new_empty(len(h_nI), layer.outputs)
     for v, piece in enumerate(pieces):
         if bias_VO is None:

@@ -41,14 +41,14 @@ def pack(arrays: Mapping[str, np.ndarray]) -> tuple[np.ndarray, tuple[Input, ...
                 f"Inputs must be numbers, but {name!r} has strings or other objects. Leave it out."
             )
     kinds = {name: _dtype_name(array) for name, array in arrays.items()}
-    whole = "float32" not in kinds.values()
+    all_integers = "float32" not in kinds.values()
     for name, array in arrays.items():
-        if not whole and kinds[name] == "int64" and array.size and int(np.abs(array).max()) > _EXACT:
+        if not all_integers and kinds[name] == "int64" and array.size and int(np.abs(array).max()) > _EXACT:
             raise ConfigError(
                 f"The input {name!r} has integers up to {int(np.abs(array).max())}, but next to inputs of real numbers "
                 f"only those up to {_EXACT} are exact. Number its tokens without gaps."
             )
-    dtype = np.int64 if whole else np.float32
+    dtype = np.int64 if all_integers else np.float32
     rows = [array.reshape(len(array), -1).astype(dtype, copy=False) for array in arrays.values()]
     inputs = tuple(Input(name, array.shape[1:], kinds[name]) for name, array in arrays.items())
     return np.concatenate(rows, axis=1), inputs

@@ -1,4 +1,4 @@
-"""Draw the random numbers of a network from a client's key.
+"""Draw a network's random numbers from a client's key, an int64 seed, instead of torch's global generator.
 
 A network may use dropout layers, ``F.dropout``, attention with dropout, ``torch.rand`` or ``x.bernoulli_()`` in its
 forward pass. Torch draws all of these from one generator per process, so the numbers would depend on which clients
@@ -33,7 +33,7 @@ ALPHA = 1.7580993408473766
 
 
 def examples_first(axis: int, shape: Sequence[int], draw: Callable[[tuple[int, ...]], Tensor]) -> Tensor:
-    """Return random numbers whose positions count along ``axis`` first.
+    """Return random numbers drawn with ``axis`` outermost, so that an example's do not depend on the batch size.
 
     Args:
         axis: the axis of the examples.
@@ -80,7 +80,7 @@ class StreamDropout(nn.Module):
         )
         if self.p == 1:
             return x * 0
-        if x.dtype == torch.float32:  # the bits of the line below, in one operation
+        if x.dtype == torch.float32:  # bit for bit the same as the last line, in one operation
             return x / mask(math.inf, 1 - self.p)
         return x * mask(0.0, 1.0).to(x.dtype) / (1 - self.p)
 
@@ -92,7 +92,7 @@ class StreamDropout(nn.Module):
 
 
 def with_key(layers: Collection[StreamDropout], key: Tensor | None) -> AbstractContextManager[None]:
-    """Return a context in which the layers draw from this key; None leaves them their own."""
+    """Return a context in which the layers draw from this key; with None they keep their present keys."""
     return _with_key(layers, key) if layers and key is not None else nullcontext()
 
 
@@ -104,8 +104,8 @@ def _with_key(layers: Collection[StreamDropout], key: Tensor) -> Iterator[None]:
     try:
         yield
     finally:
-        for layer, own in zip(layers, before, strict=True):
-            layer._buffers["key"] = own
+        for layer, previous in zip(layers, before, strict=True):
+            layer._buffers["key"] = previous
 
 
 def replace_dropout(module: nn.Module) -> dict[str, StreamDropout]:
@@ -141,7 +141,7 @@ class KeyedRandomness(ReplacedFunctions):
     """A context in which torch's random functions draw from a key.
 
     Args:
-        key: int64, a scalar (one per row under ``vmap``).
+        key: int64, a scalar (one per client under ``vmap``).
         axes: the axis of the examples in each draw, in order; 0 for further draws.
     """
 
@@ -154,7 +154,7 @@ class KeyedRandomness(ReplacedFunctions):
         self.shapes: list[tuple[int, ...]] = []
 
     def __torch_function__(self, func: Any, types_: Any, args: Any = (), kwargs: Any = None) -> Any:
-        """Call the usual layers at once: every call of the network comes here, which takes time."""
+        """Dispatch a torch call. Common deterministic functions skip the look-up, since every call passes here."""
         if func in _WITHOUT_DRAWS:
             return func(*args, **kwargs) if kwargs else func(*args)
         return super().__torch_function__(func, types_, args, kwargs)
@@ -182,7 +182,7 @@ class KeyedRandomness(ReplacedFunctions):
         return self._next(lambda parts, *sizes: streams.normal(streams.key(*parts), *sizes), shape)
 
     def keeps(self, shape: Sequence[int], p: float, value: float = 1.0) -> Tensor:
-        """Return float32: the value for entries that a dropout with probability ``p`` keeps, and 0 for the others."""
+        """Return a float32 dropout mask: 0 with probability ``p``, and ``value`` otherwise."""
         return self._next(lambda parts, *sizes: dropout_keys.mask(parts, p, (0.0, value), *sizes), shape)
 
     def _next(self, draw: Callable[..., Tensor], shape: Sequence[int]) -> Tensor:

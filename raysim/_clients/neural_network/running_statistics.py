@@ -1,4 +1,4 @@
-"""Batch normalisation and its running statistics in networks that train as rows.
+"""Batch normalisation and its running statistics in networks whose state is one flat vector (a row) per client.
 
 While a client trains, batch normalisation uses the mean and variance of that client's own examples, without the ones
 that pad its batch. The running mean and variance are part of the client's row, like its weights: a batch updates them,
@@ -26,7 +26,7 @@ from raysim._core.plugin import ConfigError
 
 VARIANCE = "running_var"
 PARTS = ("running_mean", VARIANCE)
-"""Batch and instance normalisation."""
+"""Names of the buffers with running statistics in batch and instance normalisation."""
 TORCHS = {nn.BatchNorm1d.forward, nn.InstanceNorm1d.forward, nn.SyncBatchNorm.forward}
 """Forward functions that this module replaces; a subclass with another one may compute anything."""
 
@@ -34,7 +34,7 @@ TORCHS = {nn.BatchNorm1d.forward, nn.InstanceNorm1d.forward, nn.SyncBatchNorm.fo
 def updating_norms(module: nn.Module) -> dict[str, Norm]:
     """Return the layers that update running statistics in training, by name; layers in evaluation mode do not.
 
-    Layers with their own ``forward`` or without momentum are left out: their buffers are those of any other layer.
+    Layers with their own ``forward`` or without momentum are left out: their buffers count as ordinary buffers.
     """
     layers = _tracking_norms(module).items()
     return {n: layer for n, layer in layers if layer.momentum is not None and type(layer).forward in TORCHS}
@@ -57,7 +57,7 @@ def row_of(module: nn.Module) -> dict[str, Tensor]:
 
 
 def without_last(shapes: Sequence[torch.Size], numbers: int) -> list[torch.Size]:
-    """Return shapes without the last ones, which together hold ``numbers`` numbers: a row's running statistics."""
+    """Return a row's shapes without those of its running statistics, which are its last ``numbers`` elements."""
     kept = list(shapes)
     while numbers > 0:
         numbers -= kept.pop().numel()
@@ -92,7 +92,7 @@ class RunningStatistics:
         return any(isinstance(layer, nn.SyncBatchNorm) for layer in self._layers.values())
 
     def train(self) -> None:
-        """Normalise by batches, whatever the mode of the rest of the network."""
+        """Normalise by batch statistics, whatever the mode of the rest of the network."""
         for layer in self._layers.values():
             layer.training = True
 
@@ -155,13 +155,13 @@ class RunningStatistics:
         return torch.cat(updated)
 
     def follow(self, module: nn.Module) -> None:
-        """Watch the layers of a plain copy of the network, which update their own statistics."""
+        """Record the calls of these layers in an ordinary copy of the network, which update their own statistics."""
         for name in self._layers:
             layer = module.get_submodule(name)
             layer.forward = functools.partial(self._by_torch, name, layer)
 
     def _by_torch(self, name: str, layer: Any, x: Tensor) -> Tensor:
-        """Compute a layer as torch does, except where ``_forward`` says that torch cannot."""
+        """Call torch's own ``forward`` in training, except for a single value per channel (see ``_forward``)."""
         self.called.append(name)
         if self._watched == name:
             self._seen.append(self._moments(name, x, layer.running_mean))
@@ -196,7 +196,7 @@ class RunningStatistics:
 
 
 def require_statistics(module: nn.Module) -> None:
-    """Refuse normalisation that only trains in plain copies of the network."""
+    """Raise ConfigError for normalisation layers that can only train in ordinary copies of the network."""
     for name, layer in module.named_modules():
         if isinstance(layer, BatchNorm) and layer.running_mean is None:
             raise ConfigError(
@@ -220,7 +220,7 @@ def _running_moments(layer: Norm) -> Moments:
 
 def _only_bias(layer: Norm, x: Tensor) -> Tensor:
     """Normalise a single value per channel."""
-    # The weight gets a gradient of zero, as in a stack: without any, momentum would not move it.
+    # The weight gets a gradient of zero, as under vmap: without any, momentum would not move it.
     out, shape = x - x, (-1, *[1] * (x.dim() - 2))
     out = out if layer.weight is None else out * layer.weight.view(shape)
     return out if layer.bias is None else out + layer.bias.view(shape)

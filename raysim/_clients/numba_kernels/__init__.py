@@ -2,18 +2,19 @@
 
 training.py              all local steps of some clients, or the sum of their gradients; optimizer_steps.py takes a step
                          of an optimiser
-two_pass_steps.py the same for steps with clipping, several batches or settings by layer
+two_pass_steps.py        the same for steps with clipping, several batches or settings by layer
 forward_backward.py      the forward and backward pass through the stages of a network; losses.py comes between them
 program.py               turns the stages of ``_clients/neural_network/tracing/stages.py`` into records and memory, with
                          program_builder.py
 factored_first_layer.py  sums updates without copies of a wide first layer, by factored_loops.py; distinct_examples.py
                          copies and multiplies the examples for it, and sparse_inputs.py skips those inputs that are
                          mostly the same
-layers/                  the kinds of stages, each with a function that places it and a kernel for each pass
+layers/                  each kind of stage: a function that adds it to a program, and its two kernels
 
-tiled_matmul.py          small matrix products with a fixed order of summation, and loads into the cache
+tiled_matmul.py          small matrix products with a fixed order of summation, and prefetching
 arrays.py                addresses, views and copies
 exponential.py           exp and log with the same bits on every CPU
+row_loops.py             elementwise arithmetic and top-k on clients' parameter vectors
 file_rows.py             reads rows of a file
 compile.py               decorators that compile once per machine; cache.py locates Numba's cache
 

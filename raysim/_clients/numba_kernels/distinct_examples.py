@@ -1,4 +1,4 @@
-"""The distinct examples of a round, and all that ``factored_first_layer.py`` computes from them alone."""
+"""Gather a round's distinct examples, and precompute what ``factored_first_layer.py`` needs of them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A network's stages, ready for the compiled loops."""
+"""Turn a network's traced stages into the records and buffers that the Numba kernels run on."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Collect the records of a network's stages, and give each array of numbers its place in memory."""
+"""Collect the records of a network's stages, and assign each buffer its offset in memory."""
 
 from __future__ import annotations
 

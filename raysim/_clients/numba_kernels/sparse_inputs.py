@@ -1,4 +1,4 @@
-"""A linear layer's two large products, for inputs whose numbers are mostly the same; compiled by Numba.
+"""A linear layer's two large products for inputs that mostly equal one background value, compiled by Numba.
 
 Such are images on a plain background, also after normalisation, bags of words and one-hot columns. With x = c + s for
 that number c, only the s that are not zero are listed and multiplied. Shape letters as in ``factored_loops.py``; here

@@ -1,4 +1,4 @@
-"""Steps that need their whole gradient before anything moves, compiled by Numba.
+"""Optimiser steps that need the complete gradient before any parameter changes, compiled by Numba.
 
 These are steps with clipping, several batches, settings by layer or layers that a rule holds. Other steps
 (``optimizer_steps.py``) can add the gradient to the parameters as the backward pass computes it.

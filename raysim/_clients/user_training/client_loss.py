@@ -1,4 +1,4 @@
-"""The loss of one client on ordinary modules, with the values that the rule gave."""
+"""Compute one client's loss on an ordinary ``nn.Module``, with the values that the rule sent to the client."""
 
 from __future__ import annotations
 

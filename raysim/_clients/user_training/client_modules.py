@@ -1,4 +1,4 @@
-"""An ordinary module for each client, and its way back into a row."""
+"""Build an ordinary ``nn.Module`` for each client, and read it back into a row, its flat parameter vector."""
 
 from __future__ import annotations
 

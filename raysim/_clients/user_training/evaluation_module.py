@@ -1,4 +1,4 @@
-"""A module for code that only measures, and may do with it what it likes."""
+"""Build an isolated module for evaluation code, which may change it without affecting the run."""
 
 from __future__ import annotations
 

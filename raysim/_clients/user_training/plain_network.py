@@ -1,4 +1,4 @@
-"""A network that is computed in plain copies of the user's module, for those that are no function of their row.
+"""Compute in ordinary copies of the user's module, for networks that are no pure function of their parameters.
 
 Such a network may keep state, draw from any generator, mix the examples of a batch, or compute in ``train()``. Each use
 takes a new copy, as a loop by hand would: it loads the weights, sets the mode, calls the module and ``backward()``.

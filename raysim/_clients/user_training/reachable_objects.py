@@ -1,4 +1,4 @@
-"""The part of the user's objects that is searched around each call of a loader or function, so it must be small."""
+"""Walk the objects that a user's loader or function can reach; this runs at each call, so the walk is kept short."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A rule's term and pull, on the parameters of a module."""
+"""Apply a rule's regularisers (a gradient term, and a pull towards a model) in the steps of torch optimisers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The training loop for torch optimisers: what one would write by hand, with the rule's additions."""
+"""The standard local training loop for torch optimisers, with the rule's regularisers added."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Call a user's network as plain PyTorch does: what raysim's backends are held to (see ``_coordinator/audit``).
+"""Call a user's network in plain PyTorch, as the reference for raysim's backends (see ``_coordinator/audit``).
 
 Only random numbers are raysim's, so that both drop the same units.
 """

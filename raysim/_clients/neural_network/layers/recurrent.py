@@ -1,4 +1,4 @@
-"""Recurrent layers on a GPU, and for a stack of clients.
+"""Recurrent layers on a GPU, and vectorised over clients with ``vmap``.
 
 cuDNN and oneDNN compute a recurrent layer in one call, with one set of weights, so ``vmap`` cannot batch it. In a
 stack, every time step is one batched matrix product over all clients; the products with the inputs, and those for the

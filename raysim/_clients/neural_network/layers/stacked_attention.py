@@ -1,4 +1,4 @@
-"""Attention for a stack of clients, whose examples pass through torch's kernels as one batch."""
+"""Attention under ``vmap``: the examples of all clients pass through torch's kernels as one batch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compute, for a stack of clients, those of torch's functions that ``vmap`` cannot batch.
+"""Replacements for those of torch's functions that ``vmap`` cannot batch over clients.
 
 Each device has kernels of its own, so a network may need this on a GPU and not on a CPU. Torch lacks batching rules for
 the fast kernels of attention, recurrent layers, RMS normalisation and others; it then computes one client after the

@@ -1,4 +1,4 @@
-"""Finds the stages of a network, which the backend ``fused`` trains.
+"""Traces a network into stages: descriptions of its layers, which the backend ``fused`` trains with Numba.
 
 stages.py                the layers that compiled loops train, as sizes and positions
 stage_table.py           the table of torch's functions that have a stage

@@ -1,4 +1,4 @@
-"""The parameters and constants of a network that is being recorded, and their columns (see ``stages.py``)."""
+"""Locate a traced network's parameters and constants in their flat vectors (see ``stages.py``)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Find the stages of a network by calling it, whether it is an ``nn.Sequential`` or has a forward of its own."""
+"""Trace a forward pass into a graph of stages, for an ``nn.Sequential`` or a network with a custom ``forward``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The kinds of stages, each with a function that places it and a kernel for each pass.
+"""The kinds of stages (layers). Each has a function that adds it to a program, and a forward and a backward kernel.
 
 linear.py, convolution.py, pooling.py, normalisation.py, activations.py, dropout.py, softmax.py, embedding.py
-binary_operations.py  functions of two operands
-data_movement.py      changes the order of numbers between two stages; branches, selections and concatenations
+depthwise.py          convolutions with one filter per channel
+binary_operations.py  elementwise functions of two operands
+data_movement.py      reorders data between two stages; branches, selections and concatenations
 """

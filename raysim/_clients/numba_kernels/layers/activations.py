@@ -1,4 +1,4 @@
-"""Activations: functions of each number alone.
+"""Elementwise activation functions and their backward pass.
 
 Each returns its value and its slope at x, given the stage's constants a and b. They compute in float32 without calls of
 libraries, so that the compiler can use vectors and all CPUs give bit-identical results. Their errors are below 1e-6.

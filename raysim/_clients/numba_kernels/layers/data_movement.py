@@ -1,4 +1,4 @@
-"""Stages that only move numbers: into the order that the next one needs, into padding, to branches and together."""
+"""Stages that only copy data: reordering, padding, branching, selection and concatenation."""
 
 from __future__ import annotations
 
