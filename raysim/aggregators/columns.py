@@ -1,4 +1,4 @@
-"""Passes over rows for aggregators, a few columns at a time to save memory."""
+"""Helpers that process the clients' updates, [C, P], a few columns at a time to save memory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lengths of the parts of a row that a compressor handles separately."""
+"""The lengths of the segments of a flattened model that a compressor handles separately."""
 
 from __future__ import annotations
 

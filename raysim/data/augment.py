@@ -1,4 +1,4 @@
-"""Random crops and flips for a stack of clients, in a single gather."""
+"""Random crops and flips for the batches of several clients, in a single gather."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Optimisers and schedules. The same classes train the clients, one row each, and the global model, a single row."""
+"""Optimisers and learning rate schedules.
+
+They update a matrix of flattened models, [C, P], so the same classes train the clients (one row each) and the global
+model (a single row).
+"""
 
 from raysim._core.common.name_hints import add_hints
 from raysim._core.layer_settings import Layers

@@ -45,18 +45,18 @@ class SGD(Optimizer):
     weight_decay: NonNegative = 0.0
 
     def check(self) -> None:
-        """Refuse Nesterov's form without momentum."""
+        """Raise a ConfigError if ``nesterov`` is set while ``momentum`` is zero."""
         if self.nesterov and is_zero(self.momentum):
             raise ConfigError(
                 "SGD.nesterov needs momentum, got momentum=0.0. Write momentum=0.9, or nesterov=False."
             )
 
     def init(self, x_CP: Tensor) -> Rows:
-        """A velocity of zero if there is momentum; otherwise no state."""
+        """Return the initial state: a zero velocity, [C, P], with momentum, and no entries without it."""
         return {} if is_zero(self.momentum) else {"velocity": large_vectors.zeros(x_CP)}
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
-        """Take one step; overwrites the gradient."""
+        """Take one step in place on the C flattened models, [C, P]. This may overwrite the gradient."""
         if not is_zero(self.weight_decay):
             add(grad_CP, x_CP, self.weight_decay)
         if "velocity" not in state:
@@ -70,9 +70,11 @@ class SGD(Optimizer):
             add(x_CP, state["velocity"], -lr)
 
     def accumulates(self, x_CP: Tensor, state: Rows, lr: Coefficient) -> Accumulation | None:
-        """Accumulate into the parameters without momentum, or into the velocity if the step uses nothing but that.
+        """Return where the backward pass may add the gradient directly, or None if the step needs it separately.
 
-        With columns of numbers (see ``_clients/training/per_row_hyperparameters.py``) only into the parameters.
+        Without momentum the target is the parameters. With momentum it is the velocity, unless the step also has
+        Nesterov's momentum, weight decay, or hyperparameters that differ between rows (tensors [C, 1], see
+        ``_clients/training/per_row_hyperparameters.py``).
         """
         if "velocity" not in state:
             decay = not is_zero(self.weight_decay)
@@ -84,11 +86,11 @@ class SGD(Optimizer):
         return Accumulation(state["velocity"], self.momentum, 1.0)
 
     def settle(self, x_CP: Tensor, state: Rows, lr: Coefficient) -> None:
-        """Move along the velocity, if there is momentum."""
+        """Finish a step whose gradient is already accumulated: x <- x - lr v with momentum, otherwise nothing."""
         if "velocity" in state:
             add(x_CP, state["velocity"], -lr)
 
     def formula(self, state: Rows, lr: Coefficient) -> Velocity:
-        """Return the formula: the velocity or, with Nesterov's momentum, the gradient plus mu times the velocity."""
-        ahead = (1.0, self.momentum) if self.nesterov else (0.0, 1.0)
-        return Velocity(self.momentum, *ahead, self.weight_decay)
+        """Return the coefficients of the step, which follows v or, with Nesterov's momentum, g + mu v."""
+        direction_weights = (1.0, self.momentum) if self.nesterov else (0.0, 1.0)
+        return Velocity(self.momentum, *direction_weights, self.weight_decay)

@@ -1,4 +1,4 @@
-"""Plan the releases of a private experiment: the noise that a budget needs, and advice on weights."""
+"""Calibrates the noise of a private experiment to its privacy budget, and advises on the weighting of clients."""
 
 from __future__ import annotations
 

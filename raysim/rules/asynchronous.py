@@ -41,7 +41,7 @@ class Asynchronous(Rule):
 
     @property
     def grace_time(self) -> int:
-        """Return the nanoseconds that the server then waits for more clients."""
+        """Return how long the server waits for further results once it has ``arrivals`` of them, in nanoseconds."""
         return 0
 
     def local_steps(self, local: Local, speed_N: np.ndarray) -> np.ndarray | None:
@@ -49,14 +49,15 @@ class Asynchronous(Rule):
         return None
 
     def work(self, cohort: Cohort, starts: Table, *, weight_C: Tensor | None = None) -> Tensor:
-        """Client function: return each client's update to the model that it received, [C, P].
+        """Train on the clients, and return each one's trained model minus the model that it received, [C, P].
 
-        An override may leave out ``weight_C``. One that has it must return the weighted sum [P] if it is given.
+        An override may omit the parameter ``weight_C``. If it accepts it and weights are given, it must return the
+        weighted sum of the updates, [P].
         """
         return local_update(cohort, starts, weight_C=weight_C)
 
     def arrive(self, arrivals: Arrivals, server: Server) -> Server:
-        """Return the server after an update with these clients' results. Results that it does not read are lost."""
+        """Return the server's state after one update from the results that arrived. Unread results are discarded."""
         raise NotImplementedError
 
     def round(self, clients: Arrivals, server: Server) -> Server:  # type: ignore[override]  # see ``waits``
@@ -65,12 +66,15 @@ class Asynchronous(Rule):
 
 
 def in_a_round(rule: Rule, cohort: int) -> int:
-    """Return how many of the clients at work can train side by side: no more than a buffer holds."""
+    """Return how many of the ``cohort`` concurrently training clients can be simulated together in one round.
+
+    For an asynchronous rule that buffers several results and has no grace time, this is at most the buffer's size.
+    """
     if isinstance(rule, Asynchronous) and rule.arrivals > 1 and not rule.grace_time:
         return min(cohort, rule.arrivals)
     return cohort
 
 
 def pace_of(rule: Rule, cohort: int) -> float:
-    """Return the number of clients that finish in a round, relative to those at work."""
+    """Return the results per round divided by the ``cohort`` clients that train at once; 1 for synchronous rules."""
     return rule.arrivals / cohort if isinstance(rule, Asynchronous) else 1.0

@@ -1,6 +1,6 @@
 """Averaging: Local SGD, FedAvg and, with a server optimiser, FedAvgM, FedOpt and DiLoCo.
 
-Other rules that average over clients share its weights and its client function.
+Other rules that average over clients reuse the base class ``Weighted`` and the client function ``local_update``.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ Weighting = Literal["examples", "uniform"]
 
 
 class Weighted(Rule):
-    """A rule with a field ``weighting``: the weights of its means."""
+    """Base class of rules whose field ``weighting`` weights clients by their numbers of examples, or uniformly."""
 
     weighting: Weighting
 
     def cohort_mean(
         self, clients: Clients, function: Callable[..., Any], *shared: Any, measure: bool = False
     ) -> Any:
-        """``clients.mean`` with these weights."""
+        """Run ``function`` on the round's clients, and return the mean of its results, weighted by ``weighting``."""
         return clients.mean(function, *shared, uniform=self.weighting == "uniform", measure=measure)
 
 
@@ -65,11 +65,14 @@ class Averaging(Weighted):
     weighting: Weighting = "examples"
 
     def round(self, clients: Clients, server: Server) -> Server:
-        """One exchange: clients receive x and send their update."""
+        """Send the global model x to the clients, average their updates, and take the server's step."""
         gradient_P = large_vectors.negative(self.cohort_mean(clients, local_update, server.x_P))
         return server.step(self.server, gradient_P)
 
 
 def local_update(cohort: Cohort, start: Tensor | Table, *, weight_C: Tensor | None = None) -> Tensor:
-    """Return each client's local update, [C, P]; with weights, the sum of these rows, [P]."""
+    """Train the cohort's C clients from ``start``, and return each trained model minus its start, [C, P].
+
+    With ``weight_C``, return the weighted sum of these updates instead, [P].
+    """
     return cohort.update(start, weight_C=weight_C)

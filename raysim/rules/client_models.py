@@ -27,7 +27,7 @@ def mean_model(clients: Clients) -> Tensor:
 
 
 def observed_mean(clients: Clients) -> Tensor | Deferred:
-    """As ``mean_model``, for ``Server.at`` alone: the mean stays on the hosts unless it is read."""
+    """As ``mean_model``, for ``Server.at`` alone: the mean stays on the workers unless it is read."""
     return clients.observed_model(looked_at, measure=True)
 
 

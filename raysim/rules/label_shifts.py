@@ -1,4 +1,4 @@
-"""The experiment's loss of logits that a client shifts by its numbers of labels, as FedLC and FedRoD do."""
+"""The experiment's loss on logits that are shifted according to a client's label counts, as in FedLC and FedRoD."""
 
 from __future__ import annotations
 

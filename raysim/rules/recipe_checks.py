@@ -1,4 +1,4 @@
-"""Check that a rule can train with clipping, schedules by step, settings by layer and a kept mean of iterates."""
+"""Checks that a rule supports gradient clipping, per-step schedules, per-layer settings and iterate averaging."""
 
 from __future__ import annotations
 

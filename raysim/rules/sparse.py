@@ -1,4 +1,4 @@
-"""SparseLoCo and DeMo: workers send the largest part of a fading memory, and each number is a mean over its senders."""
+"""SparseLoCo and DeMo: workers send the top entries of a decaying error buffer, each averaged over its senders."""
 
 from __future__ import annotations
 

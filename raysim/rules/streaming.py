@@ -1,4 +1,4 @@
-"""Streaming DiLoCo: fragments of the model take turns, and travel while workers train."""
+"""Streaming DiLoCo: fragments of the model are synchronised in turn, while the workers go on training."""
 
 from __future__ import annotations
 

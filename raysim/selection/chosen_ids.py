@@ -1,4 +1,4 @@
-"""Checks the clients that a selection names, and turns them into numbers."""
+"""Validates the clients that a selection returns, and converts them to integer ids."""
 
 from __future__ import annotations
 

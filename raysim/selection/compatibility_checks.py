@@ -1,4 +1,4 @@
-"""Checks that a selection suits the experiment's other parts."""
+"""Checks that a selection suits the experiment's other components."""
 
 from __future__ import annotations
 

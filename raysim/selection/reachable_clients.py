@@ -1,6 +1,7 @@
-"""Which clients a round can reach, and random draws among them.
+"""Finds the clients that are available at the start of a round, and samples cohorts from them.
 
-Draws first try a few random clients, so that their cost does not grow with the number of clients unless most are away.
+Sampling first tries a few random clients and rejects the unavailable ones, so that its cost does not grow with the
+number of clients unless most are offline. N is the number of all clients, and C that of the clients in question.
 """
 
 from __future__ import annotations
@@ -15,20 +16,22 @@ from raysim._core import streams
 from raysim._exchange.clock.base_classes import NEVER, SECOND, NoMoreRounds
 from raysim._exchange.clock.client_times import ClientTimes
 
-TRIES = 8  # clients drawn for each that is needed, before all are looked at
+TRIES = 8  # candidates drawn per client needed, before falling back to a scan of all clients
 
 
 class Reach:
-    """The eligible clients that are online. If these are fewer than a cohort, the next to arrive fill it up.
+    """The clients that can be chosen for a round: those that are eligible and online.
+
+    If they are fewer than a cohort, the clients that come online next are added until the cohort is full.
 
     Args:
         seed: the experiment's seed.
-        round: the round.
+        round: the round's number.
         shards: the clients' examples.
         cohort: clients per round.
-        times: the devices; None without simulated time.
+        times: the clients' simulated speeds and availability; None without simulated time.
         now: when the round begins, in nanoseconds.
-        eligible_N: who may still take part, bool; None for all.
+        eligible_N: which clients may still take part, [N] bool; None for all.
     """
 
     def __init__(
@@ -44,21 +47,24 @@ class Reach:
         self.seed, self.round, self.shards, self.cohort = seed, round, shards, cohort
         self.times, self.now, self.eligible_N, self.total = times, now, eligible_N, shards.number
         self.everyone = eligible_N is None and not (times and times.devices.availability)
-        self._missed: list[np.ndarray] = []  # clients that were asked for in vain
+        self._missed: list[np.ndarray] = []  # clients that ``among`` found unavailable
 
     def has(self, ids_C: np.ndarray) -> np.ndarray:
         """Return whether each of these clients can be chosen, [C] bool."""
-        there_C = self._next(ids_C) == self.now
-        return there_C if there_C.all() or self._quick_cohort is not None else self.available_N[ids_C]
+        online_C = self._next(ids_C) == self.now
+        return online_C if online_C.all() or self._quick_cohort is not None else self.available_N[ids_C]
 
     def among(self, ids_C: np.ndarray) -> np.ndarray:
-        """Return those of these clients that can be chosen."""
-        there_C = self.has(ids_C)
-        self._missed.append(ids_C[~there_C])
-        return ids_C[there_C]
+        """Return the given clients that can be chosen, and remember the others for ``arrival``."""
+        online_C = self.has(ids_C)
+        self._missed.append(ids_C[~online_C])
+        return ids_C[online_C]
 
     def arrival(self) -> int:
-        """Return when the next client that ``among`` has missed comes online (any, if it was not used); 0 for never."""
+        """Return the next time at which a client that ``among`` found unavailable comes online, in nanoseconds.
+
+        If ``among`` was not called, all clients count. The result is 0 if none of them will come online.
+        """
         if self.everyone:
             return 0
         next_C = self._next(np.concatenate(self._missed)) if self._missed else self._next_N
@@ -67,28 +73,28 @@ class Reach:
 
     @functools.cached_property
     def available_N(self) -> np.ndarray:
-        """Whether each client can be chosen."""
-        there_N = self._next_N == self.now
-        if there_N.sum() < self.cohort:
-            there_N[self._first] = True
-        return there_N
+        """Whether each client can be chosen, [N] bool."""
+        online_N = self._next_N == self.now
+        if online_N.sum() < self.cohort:
+            online_N[self._first] = True
+        return online_N
 
     def uniform(self) -> np.ndarray:
-        """Return a cohort in which each available client is equally likely to be, by increasing number."""
+        """Sample a cohort uniformly from the available clients, and return its ids in increasing order."""
         if self.everyone:
             return cohort_ids(self.seed, self.round, self.total, self.cohort)
         return np.sort(self._first if self._quick_cohort is None else self._quick_cohort)
 
     def by_size(self, key: Tensor, number: int, repeats: bool) -> np.ndarray:
-        """Draw available clients one after the other, each as the owner of a random example.
+        """Draw available clients one after the other, with probability proportional to their numbers of examples.
 
         Args:
             key: a random key.
-            number: how many.
+            number: how many clients to draw.
             repeats: whether a client can be drawn again.
         """
         shards = self.shards
-        start_N = np.arange(shards.number + 1) if shards.sharing else shards.start_N  # shares are equal
+        start_N = np.arange(shards.number + 1) if shards.sharing else shards.start_N  # equal sizes if shared
         example = start_N[0] + streams.integers(key, int(start_N[-1] - start_N[0]), TRIES * number).numpy()
         drawn = start_N.searchsorted(example, "right") - 1
         drawn = drawn if repeats else _distinct(drawn)
@@ -107,7 +113,7 @@ class Reach:
         return np.r_[drawn, by_weight(key, weight_N, missing)]
 
     def _next(self, ids_C: np.ndarray) -> np.ndarray:
-        """Return the time from which each client can take part, [C]."""
+        """Return the time from which each client can take part, [C] in nanoseconds; NEVER if it is not eligible."""
         next_C = self.times.next(ids_C, self.now) if self.times else np.full(len(ids_C), self.now)
         return next_C if self.eligible_N is None else np.where(self.eligible_N[ids_C], next_C, NEVER)
 
@@ -117,7 +123,7 @@ class Reach:
 
     @functools.cached_property
     def _quick_cohort(self) -> np.ndarray | None:
-        """A cohort of online clients, found by a few random draws; None if these do not find one."""
+        """A cohort of online clients found by rejection sampling; None if that fails or is no cheaper than a scan."""
         if TRIES * self.cohort >= self.total:
             return None
         key = streams.key(self.seed, self.round, "cohort")
@@ -127,7 +133,7 @@ class Reach:
 
     @functools.cached_property
     def _first(self) -> np.ndarray:
-        """The cohort that is there first, with ties broken at random.
+        """The ids of the clients that are available earliest, at most a cohort, with ties broken at random.
 
         Raises:
             NoMoreRounds: no client is available, now or later.
@@ -150,16 +156,18 @@ def none_left(who: str, now: int, round: int) -> NoMoreRounds:
 
 
 def by_weight(key: Tensor, weight_N: np.ndarray, number: int) -> np.ndarray:
-    """Draw positions one after the other without repeats, each in proportion to its weight, and none of weight 0.
+    """Draw up to ``number`` indices without replacement, each in proportion to its weight, and none of weight 0.
 
-    This is the order in which exponential clocks ring whose rates are the weights.
+    Each index gets an exponentially distributed time whose rate is its weight. The earliest are returned, in order.
     """
-    able = np.flatnonzero(weight_N > 0)
-    rings = np.log(-np.log(_open_uniform(key, len(weight_N))[able])) - np.log(
-        weight_N[able].astype(np.float64)
+    positive = np.flatnonzero(weight_N > 0)
+    log_times = np.log(-np.log(_open_uniform(key, len(weight_N))[positive])) - np.log(
+        weight_N[positive].astype(np.float64)
     )
-    first = np.argpartition(rings, number)[:number] if number < len(able) else np.arange(len(able))
-    return able[first[np.argsort(rings[first], kind="stable")]]
+    first = (
+        np.argpartition(log_times, number)[:number] if number < len(positive) else np.arange(len(positive))
+    )
+    return positive[first[np.argsort(log_times[first], kind="stable")]]
 
 
 def _open_uniform(key: Tensor, number: int) -> np.ndarray:
@@ -168,5 +176,5 @@ def _open_uniform(key: Tensor, number: int) -> np.ndarray:
 
 
 def _distinct(drawn: np.ndarray) -> np.ndarray:
-    """Return the first of each value, in their order."""
+    """Return the values without duplicates, in the order of their first occurrence."""
     return drawn[np.sort(np.unique(drawn, return_index=True)[1])]

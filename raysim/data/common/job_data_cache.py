@@ -1,4 +1,4 @@
-"""Gives every run of a job the examples that the job read first.
+"""Caches the data that a job first read, so that all its runs get the same examples even if the source changes.
 
 Copies of files cannot do that for folders, for arrays, or for files that only the user's function knows. Such a
 function is still called every time, since it may do more than return the data. Large files are read only once.

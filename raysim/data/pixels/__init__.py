@@ -1,1 +1,1 @@
-"""Images: their files, and their conversion to arrays."""
+"""Finding and reading image files, and converting images to normalised arrays."""

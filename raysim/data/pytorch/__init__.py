@@ -1,1 +1,1 @@
-"""The user's data sets and loaders of PyTorch."""
+"""Adapters for the user's PyTorch ``Dataset`` and ``DataLoader`` objects."""

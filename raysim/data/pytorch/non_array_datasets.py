@@ -1,4 +1,4 @@
-"""Data sets of PyTorch whose items make no arrays: a training function gets them as if they were in ``Loaders``."""
+"""Passes PyTorch data sets whose items cannot become arrays to the training function, as ``Loaders`` does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The user's own items for a training function, as ``Dataset.items``.
+"""Gives a user-defined training function the original items of the user's data set, as ``Dataset.items``.
 
 Models are measured on the data set's arrays. Where these mean something else than the items, such as standardised
 bytes or poisoned labels, their values take the place of the items' own.

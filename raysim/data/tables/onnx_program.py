@@ -1,4 +1,4 @@
-"""A program that predicts from a table's columns as they are: encoding, network and names of classes in one file."""
+"""Builds one ONNX model that predicts from a table's raw columns: it holds the encoding, network and class names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rows to predict on their way in and out, for ``Result.predict`` and the exported predict.py alike.
+"""Reads new rows and appends their predictions, for both ``Result.predict`` and the exported predict.py.
 
 This file is copied beside predict.py, so it imports only the reader of tables.
 """

@@ -1,1 +1,1 @@
-"""Texts as tokens: their documents, files and rows."""
+"""Reading documents, tokenising them, storing tokens in files, and cutting them into training examples."""

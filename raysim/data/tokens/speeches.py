@@ -1,4 +1,4 @@
-"""Split a play into the texts of its speakers, and tell it from prose with headings."""
+"""Split a play into the texts of its speakers, and distinguish a play from prose with headings."""
 
 from __future__ import annotations
 

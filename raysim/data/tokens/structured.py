@@ -1,4 +1,4 @@
-"""Notice structured files among those that are read as prose or as tokens."""
+"""Warns if a file that is read as plain text or as raw tokens holds structured data."""
 
 from __future__ import annotations
 

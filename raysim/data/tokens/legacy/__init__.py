@@ -1,1 +1,1 @@
-"""Texts as earlier releases read them."""
+"""Legacy readers of text, for resuming runs that older releases began."""

@@ -1,4 +1,4 @@
-"""``Text`` as earlier releases read it, for the runs that they began.
+"""Legacy ways of reading ``Text``, for resuming runs that older releases began.
 
 Today's reading may have other speakers and another vocabulary, which the checkpoints of such a run do not fit. This
 file must keep giving the same arrays, whatever changes in text.py.
