@@ -1,4 +1,4 @@
-"""Values that carry the names of their clients, and fields that refer to clients by name."""
+"""Per-client values that are labelled with client names, and fields that refer to clients by name."""
 
 from __future__ import annotations
 

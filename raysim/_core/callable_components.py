@@ -1,4 +1,4 @@
-"""The user's functions and classes as parts of an experiment, with their parameters as fields.
+"""Wraps the user's functions and classes as components of an experiment, with their parameters as fields.
 
 ``model: {name: nets:Net, width: 32}`` is the network ``Net(width=32)``, and sweeps can vary ``model.width``.
 """

@@ -1,4 +1,4 @@
-"""Kinds of client: each has its own network, whose row is some of the columns of the server's row."""
+"""Clients with different networks: the flat parameters of each kind are a subset of the server's."""
 
 from __future__ import annotations
 

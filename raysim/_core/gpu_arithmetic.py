@@ -1,8 +1,8 @@
 """GPU arithmetic settings: float32 unless TF32 is requested, and deterministic results.
 
 By default torch computes convolutions and recurrent layers on GPUs in TF32, which keeps 10 of float32's 23 bits, and it
-chooses algorithms whose last bits may differ from call to call. These settings are process-wide, so a host sets them
-while it computes, and then restores what the calling program had set. Hosts on CPUs set nothing.
+chooses algorithms whose last bits may differ from call to call. These settings are process-wide, so a worker sets them
+while it computes, and then restores what the calling program had set. Workers on CPUs set nothing.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PLACES = (
     *(("generic", "all"), ("cuda", "all"), ("mkldnn", "all")),
     *(("cuda", "matmul"), ("cuda", "conv"), ("cuda", "rnn"), ("mkldnn", "matmul")),
 )
-"""Locations of torch's float32 precision settings; "none" defers to a more general, earlier one.
+"""torch's float32 precision settings as (backend, operation). The value "none" defers to a more general, earlier one.
 
 In some versions a module hides the public name of the setting for recurrent layers.
 """
@@ -84,19 +84,19 @@ def with_gpu_arithmetic(method: Callable[..., T]) -> Callable[..., T]:
     """Run a method within ``gpu_arithmetic(self.device, self.arithmetic)``."""
 
     @functools.wraps(method)
-    def within(host: Any, *args: Any, **options: Any) -> T:
-        with gpu_arithmetic(host.device, host.arithmetic):
-            return method(host, *args, **options)
+    def within(worker: Any, *args: Any, **options: Any) -> T:
+        with gpu_arithmetic(worker.device, worker.arithmetic):
+            return method(worker, *args, **options)
 
     return within
 
 
 class Strictly:
-    """Calls a network with deterministic algorithms demanded, where they are wanted and torch has all that it needs.
+    """Calls a network in torch's strict deterministic mode, if determinism is requested and the network supports it.
 
-    While torch only warns, its fused attention keeps the gradient that adds in any order. If it raises instead, a
-    network with one operation that has no deterministic algorithm could not train. So each network is tried strictly,
-    and trains with torch's warnings if that fails.
+    In warn-only mode, torch's fused attention still uses a backward pass that sums in an arbitrary order. In strict
+    mode, a network could not train if one of its operations has no deterministic algorithm. So each network is first
+    tried in strict mode, and trains in warn-only mode if that fails.
 
     Args:
         device: the device that computes the network.
@@ -129,7 +129,7 @@ _wanted: list[Arithmetic] = []
 
 
 def _set_for_all() -> None:
-    """Apply the settings that all computations in progress allow."""
+    """Apply the strictest of the settings that the computations in progress have requested."""
     tf32 = all(wanted.tf32 for wanted in _wanted)
     deterministic = any(wanted.deterministic for wanted in _wanted)
     # The new names of these two would leave torch in a state where reading the old ones, as torch.compile does, fails.
@@ -143,7 +143,7 @@ def _set_for_all() -> None:
 
 
 class _Settings:
-    """The settings of the calling program, read when this is created."""
+    """A snapshot of the calling program's precision and determinism settings, taken when this object is created."""
 
     def __init__(self) -> None:
         cudnn = backends.cudnn
@@ -152,9 +152,11 @@ class _Settings:
         self.fills = memory.fill_uninitialized_memory
         self.compiler = _set_compiler(None)
         self.precision = []
-        for place in PLACES:  # in this order, since a setting that defers to another reports that one's value
-            self.precision.append(torch_internals.get_precision(*place))
-            torch_internals.set_precision(*place, "none")
+        for (
+            setting
+        ) in PLACES:  # in this order, since a setting that defers to another reports that one's value
+            self.precision.append(torch_internals.get_precision(*setting))
+            torch_internals.set_precision(*setting, "none")
         _accept_old_names()
         self.matmul = torch.get_float32_matmul_precision()
         try:
@@ -171,8 +173,8 @@ class _Settings:
         _set_compiler(self.compiler)
         torch.set_float32_matmul_precision(self.matmul)
         cudnn.allow_tf32 = self.tf32
-        for place, value in zip(PLACES, self.precision, strict=True):
-            torch_internals.set_precision(*place, value)
+        for setting, value in zip(PLACES, self.precision, strict=True):
+            torch_internals.set_precision(*setting, value)
 
 
 @functools.cache
@@ -184,11 +186,14 @@ def _accept_old_names() -> None:
 
 
 _before: list[_Settings] = []
-"""The calling program's settings, while there are computations."""
+"""The calling program's saved settings; empty unless a computation is in progress."""
 
 
 def _set_compiler(deterministic: bool | None) -> bool | None:
-    """Let torch.compile choose kernels without timing them; return the previous value, None if it is not loaded."""
+    """Set Inductor's ``deterministic`` flag, with which torch.compile chooses kernels without timing them.
+
+    Return the previous value, or None if Inductor is not loaded or has no such flag. Passing None only reads the flag.
+    """
     config = sys.modules.get("torch._inductor.config")
     before = getattr(config, "deterministic", None)  # not in torch 2.9
     if before is not None and deterministic is not None:

@@ -84,7 +84,7 @@ class Local(Plugin):
     privacy: DPSGD | None = None
 
     def __post_init__(self) -> None:
-        """Convert PyTorch code to parts. Accept ``objective`` in its old position, before ``head_steps`` existed."""
+        """Wrap PyTorch code as components. Accept ``objective`` in its legacy position, now ``head_steps``."""
         optimizer = NoOptimizer() if self.optimizer is None else as_part(self.optimizer, OwnOptimizer)
         object.__setattr__(self, "optimizer", optimizer)
         object.__setattr__(self, "scheduler", as_part(self.scheduler, OwnScheduler))
@@ -127,7 +127,7 @@ class Local(Plugin):
             self._require_steps_on_batches()
 
     def _require_steps_on_batches(self) -> None:
-        """Refuse training in which no epoch can go on in the next round."""
+        """Reject ``shuffle="across rounds"`` unless training takes fixed steps on batches that can span rounds."""
         if self.train is not None:
             reason = (
                 "the function in Local.train gets a new loader in each round. Use Local.optimizer, or leave"
@@ -143,15 +143,15 @@ class Local(Plugin):
         raise ConfigError(f"Local.shuffle is 'across rounds', but {reason} shuffle out.")
 
     def _require_private_steps(self) -> None:
-        """Refuse training that would learn more of the examples than private gradients tell."""
+        """Reject settings that would use the examples other than through DP-SGD's noisy gradients of random batches."""
         if self.is_own:
             code = "The function in Local.train" if self.train else "A torch optimiser"
             raise ConfigError(
                 f"{code} computes its own gradients, which Local.privacy cannot protect. Use one of raysim's "
                 "optimisers, such as rs.optimizers.SGD or Adam."
             )
-        own_step = type(self.optimizer).step is not Optimizer.step
-        if own_step and (self.optimizer.searches or self.optimizer.reads):
+        has_custom_step = type(self.optimizer).step is not Optimizer.step
+        if has_custom_step and (self.optimizer.searches or self.optimizer.reads):
             raise ConfigError(
                 f"{type(self.optimizer).__name__} uses the loss on a batch, which Local.privacy does not protect. Use "
                 "an optimiser that only needs gradients, such as SGD or Adam."
@@ -163,7 +163,7 @@ class Local(Plugin):
 
     @property
     def examples_per_step(self) -> int | None:
-        """Examples in all batches of a step; None for all of a client's."""
+        """Examples in all batches of a step; None if a step uses all of a client's examples."""
         return None if self.batch_size is None else self.batch_size * self.accumulate
 
     @property
@@ -173,14 +173,14 @@ class Local(Plugin):
 
     @property
     def remembers(self) -> bool:
-        """True if clients may keep something of their training: optimiser's state, place, or ``client.state``."""
+        """True if clients may keep optimiser state, a position in their data or ``client.state`` between rounds."""
         codes = (self.optimizer, self.scheduler, self.train)
-        own = any(isinstance(code, OwnCode) and code.takes_client for code in codes)
-        return self.keep_state or self.keeps_place or own
+        takes_client = any(isinstance(code, OwnCode) and code.takes_client for code in codes)
+        return self.keep_state or self.keeps_place or takes_client
 
     @property
     def keeps_place(self) -> bool:
-        """True if clients remember where in their examples they have stopped."""
+        """True if each client continues in its examples from the position at which its last round stopped."""
         goes_on = self.shuffles_across_rounds or not self.shuffle
         return bool(self.steps and self.batch_size) and goes_on and self.train is None
 
@@ -191,7 +191,7 @@ class Local(Plugin):
 
     @property
     def undeclared(self) -> bool:
-        """True if a function trains, and its steps are only known afterwards."""
+        """True if ``train`` is given without ``steps`` or ``epochs``, so that steps are only known afterwards."""
         return self.train is not None and self.steps is None and self.epochs is None
 
     def steps_of(self, sizes_C: np.ndarray) -> np.ndarray:

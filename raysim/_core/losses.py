@@ -166,11 +166,11 @@ class OwnLoss(Loss):
         return loss.squeeze(1) if isinstance(loss, Tensor) and loss.shape == (len(out), 1) else loss
 
     def hits(self, out: Tensor, y: Tensor) -> Tensor | None:
-        """Return hits for torch's losses of classes, and None for functions whose correct answers are unknown."""
+        """Return each example's accuracy [B] for torch's classification losses, and None for other functions."""
         return hits_under(self.function, out, y)
 
     def applied_to(self, data: Dataset) -> Dataset:
-        """Leave out the mean of torch's usual modules, and use a single output for the labels of a binary loss."""
+        """Return the data with this loss, unreduced if it is a usual torch module; binary losses get one output."""
         has_labels = data.y_train.dtype.kind != "f"
         if has_labels and data.y_train.ndim > 1:  # tokens may be ignored, and then torch weighs sequences
             return super().applied_to(data)
@@ -198,9 +198,9 @@ def _as_loss(value: Any) -> Any:
 
 
 GivenLoss = Annotated[Loss | None, BeforeValidator(_as_loss)]
-"""An optional loss as a field: a plug-in, or a function."""
+"""The type of a field with an optional loss: a ``Loss``, or a function, which is wrapped in ``OwnLoss``."""
 AnyLoss = Annotated[Loss, BeforeValidator(_as_loss)]
-"""A required loss as a field."""
+"""The type of a field with a required loss."""
 
 
 def columns(loss: str, out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
@@ -212,7 +212,7 @@ def columns(loss: str, out: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
 
 
 def stacked_columns(loss: str, out_COB: Tensor, y_CB: Tensor) -> Tensor:
-    """Return targets [C, B] or [C, B, outputs] in the shape of a stack's outputs, [C, outputs, B]."""
+    """Return targets [C, B] or [C, B, outputs] in the layout of C batched clients' outputs, [C, outputs, B]."""
     y_CB = y_CB.unsqueeze(2) if y_CB.dim() == 2 else y_CB
     if out_COB.mT.shape != y_CB.shape:
         raise _misfit(loss, out_COB[0].mT, y_CB[0], "of the targets' shape")
@@ -220,7 +220,7 @@ def stacked_columns(loss: str, out_COB: Tensor, y_CB: Tensor) -> Tensor:
 
 
 def unwritten(loss: Loss, t: Tensor) -> Tensor:
-    """Return a tensor for a loss: a copy unless the loss is raysim's, since others may write to it (``y -= 1``)."""
+    """Return a tensor to pass to a loss: a copy, unless the loss is known not to modify it in place (``y -= 1``)."""
     return t if type(loss) in (CrossEntropy, SquaredError) else t.clone()
 
 

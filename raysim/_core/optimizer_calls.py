@@ -1,9 +1,10 @@
-"""Calls optimisers. A user's may treat its arguments as in plain PyTorch; raysim's own are called directly.
+"""Calls optimisers: built-in ones directly, and user-defined ones through an adapter that allows plain PyTorch style.
 
-The engine keeps state in rows that it slices and saves, and its rows end with running statistics. A user's optimiser
-sees neither: it gets the trained columns, and a dictionary to which it may assign.
+Each client's parameters are one row of a matrix, which ends with running statistics such as those of BatchNorm.
+Optimiser state is also kept as tensors with one row per client, which raysim slices and saves. A user's optimiser sees
+neither detail: it gets only the trained columns, and a state dictionary to which it may assign.
 
-Shape letters: C clients, P columns of the engine's rows, T trained columns.
+Shape letters: C clients, P all columns of a row, T trained columns.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ NOT_KEPT = (
 
 
 class FreshState(dict[str, Tensor]):
-    """State that lasts for one local training, and so may hold anything besides its rows.
+    """Optimiser state that lasts for one local training only, and so may also hold values that are not per-client rows.
 
     Args:
-        rows: the entries that the engine knows.
-        others: by optimiser, its number of clients in the last step and its other entries.
-        owner: names the optimiser inside another one.
+        rows: the entries that are tensors with one row per client.
+        others: for each ``owner``, the number of clients in its last step and its remaining entries.
+        owner: the prefix of an optimiser that is nested in another one; "" for the outermost.
     """
 
     def __init__(self, rows: Rows, others: dict[str, tuple[int, dict[str, Any]]], owner: str = "") -> None:
@@ -50,12 +51,12 @@ def is_users(optimizer: Optimizer) -> bool:
 
 
 def part_of(state: Rows, rows: Rows, prefix: str = "") -> Rows:
-    """Return some rows of a state with its other entries: those of the inner optimiser with this prefix."""
+    """Return ``rows`` as a state that shares the non-row entries of ``state``, for the optimiser with this prefix."""
     return FreshState(rows, state.others, state.owner + prefix) if isinstance(state, FreshState) else rows
 
 
 def first_clients(state: Rows, number: int) -> Rows:
-    """Return the state of the first clients."""
+    """Return a view of the optimiser state of the first ``number`` clients."""
     return part_of(state, {name: rows[:number] for name, rows in state.items()})
 
 
@@ -70,15 +71,15 @@ def join_states(by_prefix: dict[str, Rows]) -> Rows:
 
 
 def initial_state(optimizer: Optimizer, x_CP: Tensor) -> Rows:
-    """Return ``optimizer.init`` as rows that share no memory."""
+    """Return the result of ``optimizer.init`` as tensors with one row per client, which share no memory."""
     if not is_users(optimizer):
         return optimizer.init(x_CP)
     C, P = x_CP.shape
     optimizer, T = _without_statistics(optimizer, P)
     rows = {}
     others = {}
-    taken = {_memory(x_CP)}
-    with_tensors(optimizer, lambda field: taken.add(_memory(field)) or field)
+    used_storages = {_memory(x_CP)}
+    with_tensors(optimizer, lambda field: used_storages.add(_memory(field)) or field)
     for name, value in optimizer.init(x_CP[:, :T].contiguous()).items():
         if isinstance(value, Tensor) and value.dim() > 1 and len(value) == 1:
             value = value.expand(C, *value.shape[1:])
@@ -87,16 +88,16 @@ def initial_state(optimizer: Optimizer, x_CP: Tensor) -> Rows:
         elif T < P and value.shape == (C, T):
             rows[name] = F.pad(value, (0, P - T))
         else:
-            rows[name] = (value.clone() if _memory(value) in taken else value).contiguous()
-            taken.add(_memory(rows[name]))
+            rows[name] = (value.clone() if _memory(value) in used_storages else value).contiguous()
+            used_storages.add(_memory(rows[name]))
     return FreshState(rows, {"": (C, others)})
 
 
 def state_to_keep(optimizer: Optimizer, x_CP: Tensor) -> Rows:
-    """As ``initial_state``, for state that lasts from round to round.
+    """Return the initial optimiser state as ``initial_state`` does, for state that is kept from round to round.
 
     Raises:
-        ConfigError: an entry is no tensor with a row for each client.
+        ConfigError: an entry is not a tensor with a row for each client.
     """
     state = initial_state(optimizer, x_CP)
     for _, others in state.others.values() if isinstance(state, FreshState) else ():
@@ -110,16 +111,16 @@ def state_width(optimizer: Optimizer, x_P: Tensor) -> int:
 
 
 def call_update(optimizer: Optimizer, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
-    """Call ``optimizer.update``, and leave the result in the rows and in the state."""
+    """Call ``optimizer.update``, and write the result into ``x_CP`` and ``state`` in place."""
     if not is_users(optimizer):
         optimizer.update(x_CP, grad_CP, state, lr)
         return
     call = _Call(optimizer, x_CP, state)
     grad_CT = grad_CP if call.x_CT is x_CP else grad_CP[:, : call.T].contiguous()
     x_CT = call.x_CT
-    before = x_CT.clone() if torch.compiler.is_compiling() else x_CT._version  # the compiler counts no writes
+    before = x_CT.clone() if torch.compiler.is_compiling() else x_CT._version  # no _version if compiled
     new_CT = call.optimizer.update(x_CT, grad_CT, call.entries, lr)
-    # A result is the new weights, unless the step has written them in place.
+    # A returned tensor is taken as the new weights, unless the optimiser has already updated them in place.
     if isinstance(new_CT, Tensor) and new_CT.shape == x_CT.shape:
         if isinstance(before, Tensor):
             call.x_CT = torch.where((x_CT == before).all(), new_CT, x_CT)
@@ -129,7 +130,7 @@ def call_update(optimizer: Optimizer, x_CP: Tensor, grad_CP: Tensor, state: Rows
 
 
 def update_at_server(optimizer: Optimizer, x_1P: Tensor, grad_1P: Tensor, rows: Rows, lr: float) -> Rows:
-    """As ``call_update``, and return the state. With a single row, it may gain entries or change their shapes."""
+    """Apply ``call_update`` to the server's single row, and return the state, which may have new entries or shapes."""
     state = FreshState(rows, {})
     call_update(optimizer, x_1P, grad_1P, state, lr)
     _, others = state.others.get("", (1, {}))
@@ -141,7 +142,7 @@ def update_at_server(optimizer: Optimizer, x_1P: Tensor, grad_1P: Tensor, rows: 
 def call_step(
     optimizer: Optimizer, objective: StepLoss, x_CP: Tensor, state: Rows, lr: Coefficient
 ) -> Tensor:
-    """Call ``optimizer.step`` likewise, and return its loss, [C]."""
+    """Call ``optimizer.step``, update ``x_CP`` and ``state`` in place, and return each client's loss, [C]."""
     if not is_users(optimizer):
         return optimizer.step(objective, x_CP, state, lr)
     if type(optimizer).step is Optimizer.step:
@@ -169,7 +170,7 @@ def with_tensors(optimizer: Any, change: Callable[[Tensor], Tensor]) -> Any:
 
 
 def _without_statistics(optimizer: Optimizer, P: int) -> tuple[Optimizer, int]:
-    """Return an optimiser whose fields have no running statistics, and the trained columns in rows of this length."""
+    """Return the optimiser with running statistics cut off its tensor fields, and the number T of trained columns."""
     shapes = vars(optimizer).get(SHAPES)
     if shapes is None or not shapes.statistics:
         return optimizer, P
@@ -189,7 +190,7 @@ def _without_statistics(optimizer: Optimizer, P: int) -> tuple[Optimizer, int]:
 
 
 def _encloses_rows(optimizer: Optimizer, P: int) -> bool:
-    """Return whether its code gets whole rows from a closure. These cannot be cut, so it needs whole rows itself."""
+    """Return whether the optimiser's closures hold tensors of width P. These cannot be cut, so it needs full rows."""
     for function in filter(inspect.isfunction, (*vars(type(optimizer)).values(), *vars(optimizer).values())):
         for cell in function.__closure__ or ():
             with contextlib.suppress(ValueError):  # a variable without a value yet
@@ -212,7 +213,10 @@ def _record_search(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class _Entries(dict[str, Any]):
-    """A step's state. If the step never asks what is in it, the entries that it adds need not be kept."""
+    """The state dictionary for one step, which records whether the optimiser checks which keys it has.
+
+    If the optimiser never does, the entries that it adds are scratch values and need not be kept.
+    """
 
     was_searched = False
     get = _record_search(dict.get)
@@ -230,7 +234,7 @@ class _Entries(dict[str, Any]):
 
 
 class _Call:
-    """The arguments of one step of a user's optimiser."""
+    """The trained columns and the state dictionary that a user's optimiser receives for one step."""
 
     def __init__(self, optimizer: Optimizer, x_CP: Tensor, state: Rows) -> None:
         C, P = x_CP.shape
@@ -253,25 +257,27 @@ class _Call:
             self.entries |= others
 
     def write_back(self, reused: Tensor) -> None:
-        """Store what the step has changed or assigned; ``reused`` is memory that the engine will overwrite."""
+        """Copy the step's results back into the rows. ``reused`` is a buffer that raysim will overwrite later."""
         assigned = {}
         others = {}
         for name, value in self.entries.items():
-            place = self._places.get(name)
-            if place is not None and value is place:
+            target = self._places.get(name)
+            if target is not None and value is target:
                 continue
-            if place is None or not _fits(value, place):
+            if target is None or not _fits(value, target):
                 others[name] = value
-            else:  # it may be another entry, which is about to be overwritten
+            else:  # the value may alias another entry, which is about to be overwritten
                 assigned[name] = value.clone() if isinstance(value, Tensor) else value
         if not isinstance(self._state, FreshState):
             is_scratch = isinstance(self.entries, _Entries) and not self.entries.was_searched
             _refuse_entries(self.optimizer, others.keys() & self._places.keys() if is_scratch else others)
         else:
-            taken = (
+            used_storages = (
                 {_memory(rows) for rows in (reused, self._place_CT, *self._places.values())} if others else ()
             )
-            others = map_tensors(lambda rows: rows.clone() if _memory(rows) in taken else rows, others)
+            others = map_tensors(
+                lambda rows: rows.clone() if _memory(rows) in used_storages else rows, others
+            )
             self._state.others[self._state.owner] = len(self.x_CT), others
         if self.x_CT is not self._place_CT:
             self._place_CT.copy_(self.x_CT)
@@ -284,7 +290,7 @@ def _memory(tensor: Tensor) -> int:
 
 
 def _fits(value: Any, place: Tensor) -> bool:
-    """Return whether rows can hold a value without losing its shape or its fractions."""
+    """Return whether a value can be assigned to the tensor ``place`` without losing its shape or fractional part."""
     if not isinstance(value, (Tensor, int, float)):
         return False
     has_shape = not isinstance(value, Tensor) or value.shape in ((), place.shape)
@@ -294,7 +300,7 @@ def _fits(value: Any, place: Tensor) -> bool:
 
 @dataclass(frozen=True)
 class _OfTrained:
-    """A ``StepLoss`` of the trained columns, whose gradients are new tensors."""
+    """Wraps a ``StepLoss`` so that it takes only the trained columns, and returns gradients as new tensors."""
 
     objective: StepLoss
     statistics_CS: Tensor

@@ -1,7 +1,7 @@
-"""Base class of all parts of an experiment: frozen dataclasses that check their fields when they are built.
+"""Base class of all components of an experiment: frozen dataclasses that check their fields when they are built.
 
-A plug-in is data: numbers and other plug-ins, never running state. So it can be written to YAML, compared, hashed and
-sent to another process. Pydantic checks the types of fields; the error messages are written here.
+A component (``Plugin``) holds only numbers and other components, never running state. So it can be written to YAML,
+compared, hashed and sent to another process. Pydantic checks the types of fields; the error messages are written here.
 """
 
 from __future__ import annotations
@@ -71,16 +71,16 @@ class Plugin:
     """Fields of small instances, as in YAML, for the tests of its kind. The first one is the typical use."""
 
     tuned_fields: ClassVar[dict[str, Any]] = {}
-    """The hyper-parameters that a tuned study tunes, each with its scale: "log", "linear", or "complement" for the
+    """The hyperparameters that a tuned study tunes, each with its scale: "log", "linear", or "complement" for the
     logarithm of 1 - x; or with a space as in a sweep. An optimiser's ``lr`` needs no entry."""
 
     neutral_values: ClassVar[dict[str, Any]] = {}
-    """The values of tuned hyper-parameters with which the component is a simpler method, such as ``{"lr": 1.0}`` for a
-    server's step. Tuning tries them. One without an entry has 0 if it allows that, unless it is a learning rate;
-    None has none."""
+    """The values of tuned hyperparameters with which the component is a simpler method, such as ``{"lr": 1.0}`` for a
+    server's step. Tuning tries them. A hyperparameter without an entry has the neutral value 0 if it allows that,
+    unless it is a learning rate. An entry of None means that it has no neutral value."""
 
     other_names: ClassVar[dict[str, str]] = {}
-    """Further names of fields, each with the field that it stands for."""
+    """Aliases of fields: maps each alias to the name of its field."""
 
     def __post_init__(self) -> None:
         """Check every field against its annotation, then call ``check`` for conditions on several fields."""
@@ -100,7 +100,7 @@ class Plugin:
             cls.__repr__ = Plugin.__repr__
 
     def __repr__(self) -> str:
-        fields = dataclasses.fields(self)  # type: ignore[arg-type]  # every plug-in is a dataclass, its base alone is not
+        fields = dataclasses.fields(self)  # type: ignore[arg-type]  # every subclass is a dataclass, its base alone is not
         given = (f"{f.name}={briefly(getattr(self, f.name))}" for f in fields if f.repr)
         return f"{type(self).__qualname__}({', '.join(given)})"
 
@@ -131,7 +131,7 @@ class Plugin:
 
 
 def with_other_names(cls: type[P]) -> type[P]:
-    """Let a part take its ``other_names`` as arguments, and have them as attributes."""
+    """Decorate a component's class so that the aliases in ``other_names`` work as keyword arguments and attributes."""
     initialise = cls.__init__
 
     @functools.wraps(initialise)
@@ -159,7 +159,7 @@ def fields_of(cls: type) -> tuple[dataclasses.Field[Any], ...]:
 
 
 def rebuilt_by_name(part: Plugin) -> bool:
-    """Return whether a part can be built again from its fields, and so be written to a file.
+    """Return whether a component can be built again from its fields, and so be written to a file.
 
     A class with its own ``__init__`` may depend on values that are not fields.
     """
@@ -180,20 +180,20 @@ def field_types(cls: type) -> dict[str, Any]:
     hints: dict[str, Any] = {}
     for base in reversed(cls.__mro__):
         # Annotations of fields alone: Python 3.10 cannot resolve a bare ClassVar.
-        own = {name: hint for name, hint in inspect.get_annotations(base).items() if name in names}
-        bearer = type(base.__name__, (), {"__annotations__": own, "__module__": base.__module__})
+        declared = {name: hint for name, hint in inspect.get_annotations(base).items() if name in names}
+        bearer = type(base.__name__, (), {"__annotations__": declared, "__module__": base.__module__})
         hints |= typing.get_type_hints(bearer, include_extras=True)
     return {f.name: hints[f.name] for f in fields_of(cls)}
 
 
 @functools.cache
 def _adapters(cls: type) -> dict[str, tuple[TypeAdapter, bool]]:
-    """Return for each field its pydantic adapter, and whether its value is left as it is."""
+    """Return for each field its pydantic adapter, and whether its value is exempt from conversion to plain Python."""
     return {name: (_adapter(hint), _is_opaque(hint)) for name, hint in field_types(cls).items()}
 
 
 def _is_opaque(hint: Any) -> bool:
-    """Return whether a field's value is left as it is: it is marked, or of a foreign class such as Tensor."""
+    """Return whether a field is exempt from conversion: it is marked ``Opaque``, or has a type such as Tensor."""
     metadata = getattr(hint, "__metadata__", ())
     kinds = typing.get_args(hint)
     if Opaque in metadata:
@@ -240,7 +240,7 @@ def checked(where: str, adapter: TypeAdapter, value: Any) -> Any:
 
 
 def _is_part(cls: type[Plugin]) -> bool:
-    """Return whether a class can be built, unlike the abstract classes of a kind."""
+    """Return whether a component class can be instantiated, unlike abstract bases such as ``Optimizer``."""
     return dataclasses.is_dataclass(cls) or not cls.__module__.startswith("raysim.")
 
 
@@ -273,15 +273,17 @@ def _with_integers(value: Any) -> Any:
 
 
 def _part_cure(field: str, value: Any) -> str:
-    """Return what to give in place of a value that is no part, after a space; "" if that is not known."""
+    """Return advice, with a leading space, for a value given where a component is expected; "" if there is none."""
     if type(value) is str and (homes := name_hints.homes_of(value)):
         return f" In Python, write {' or '.join(f'{home}(...)' for home in homes)}."
     if field == "topology" and (hasattr(value, "edges") or isinstance(value, (tuple, str))):
         return " For a graph, its edges or their file, write rs.topologies.Graph(...)."
     example = "" if field == "lr" else name_hints.example_of(field, python=True).strip()
     if type(value) is str or hasattr(value, "__dict__"):
-        own = "Use one of raysim's components, which `raysim describe` lists, or an object of your own class."
-        return f" {own} {example}".rstrip()
+        advice = (
+            "Use one of raysim's components, which `raysim describe` lists, or an object of your own class."
+        )
+        return f" {advice} {example}".rstrip()
     return example and f" {example}"
 
 
@@ -312,7 +314,7 @@ def briefly(value: Any) -> str:
 
 
 def _plain(annotation: Any) -> Any:
-    """Replace plug-in classes by instance checks: pydantic would rebuild dataclasses field by field."""
+    """Replace component classes by instance checks: pydantic would rebuild dataclasses field by field."""
     if isinstance(annotation, type) and issubclass(annotation, Plugin):
         return InstanceOf[annotation]
     origin = typing.get_origin(annotation)
@@ -327,7 +329,7 @@ def _plain(annotation: Any) -> Any:
 def _reason(error: ValidationError) -> str:
     """Return pydantic's errors as one clause: "must be greater than 0", "must be number or Schedule"."""
     reasons = []
-    ours = [e for e in error.errors() if e["type"] == "value_error"]  # from our own validators, complete
+    ours = [e for e in error.errors() if e["type"] == "value_error"]  # raysim's validators say it all
     for e in ours or error.errors():
         message = (
             e["msg"]
@@ -398,18 +400,18 @@ def at_round(rate: float | Schedule, round: int) -> float:
 
 
 def counts_steps(rate: object) -> bool:
-    """Return whether a value is a schedule by local step."""
+    """Return whether a value is a schedule over local steps rather than rounds."""
     return isinstance(rate, Schedule) and rate.by_step
 
 
 def schedules_in(part: Plugin, where: str = "") -> Iterator[tuple[str, Schedule]]:
-    """Yield the schedules in a part and in all parts inside it, with their dotted paths."""
+    """Yield the schedules in a component and in all components inside it, with their dotted paths."""
     for field in fields_of(type(part)):
         value = getattr(part, field.name, None)
         path = f"{where}.{field.name}" if where else field.name
         entries = value if isinstance(value, tuple) and value and isinstance(value[0], Plugin) else ()
-        for place, inner in [(f"{path}.{i}", v) for i, v in enumerate(entries)] or [(path, value)]:
+        for inner_path, inner in [(f"{path}.{i}", v) for i, v in enumerate(entries)] or [(path, value)]:
             if isinstance(inner, Schedule):
-                yield place, inner
+                yield inner_path, inner
             elif isinstance(inner, Plugin):
-                yield from schedules_in(inner, place)
+                yield from schedules_in(inner, inner_path)

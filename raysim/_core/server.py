@@ -1,4 +1,4 @@
-"""The server: the global model, and the state that each part of a run keeps from round to round."""
+"""The server: the global model, and the state that each component of a run keeps from round to round."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _PLAIN = {
     "ring of workers": "ring",
     "before evaluation": "replaced",
 }
-"""The fields of ``ServerState`` that are named tensors, by the prefix under which they are stored."""
+"""The fields of ``ServerState`` that are flat mappings of tensors, by the prefix of their checkpoint entries."""
 
 OWNERS = {*_PLAIN, "uplink", "clock", "flight", "start", "ahead", "told", "personal layers"}
 """Prefixes (up to the first dot) of stored entries that do not belong to a rule."""
@@ -36,15 +36,15 @@ OWNERS = {*_PLAIN, "uplink", "clock", "flight", "start", "ahead", "told", "perso
 
 @dataclass(frozen=True, eq=False)
 class ClockState:
-    """Simulated time.
+    """The state of the simulated clock.
 
     Args:
         now: start of the next round, in nanoseconds.
         ready_N: time at which each client is ready, int64; None if all begin a round together.
         skipped_bits: bits that the server has received in rounds that were skipped.
-        computing: seconds that a client has computed on average, and seconds of the rounds in which that was counted,
-            float64 [2]; None before the first, and for asynchronous rules.
-        others: the clocks at ``Devices.bandwidths``.
+        computing: the mean seconds that a client has spent computing, and the total seconds of the rounds in which that
+            was counted, float64 [2]; None before the first such round, and for asynchronous rules.
+        others: one further clock for each of ``Devices.bandwidths``.
         groups_G: time at the server of each group, int64; None if all begin a round together.
     """
 
@@ -56,18 +56,18 @@ class ClockState:
     groups_G: Tensor | None = None
 
     def stored(self, prefix: str = "clock") -> dict[str, Tensor]:
-        """Return its entries in a checkpoint."""
+        """Return the clock as named tensors for a checkpoint."""
         skipped = torch.tensor(self.skipped_bits) if self.skipped_bits else None
-        own = {"now": torch.tensor(self.now), "clients": self.ready_N, "skipped_bits": skipped}
-        own |= {"computing": self.computing, "groups": self.groups_G}
-        entries = {f"{prefix}.{n}": v for n, v in own.items() if v is not None}
+        values = {"now": torch.tensor(self.now), "clients": self.ready_N, "skipped_bits": skipped}
+        values |= {"computing": self.computing, "groups": self.groups_G}
+        entries = {f"{prefix}.{n}": v for n, v in values.items() if v is not None}
         for i, other in enumerate(self.others):
             entries |= other.stored(f"{prefix}.{i}")
         return entries
 
     @classmethod
     def taken(cls, stored: dict[str, Tensor], prefix: str = "clock") -> ClockState | None:
-        """Remove a clock's entries from those of a checkpoint, and return it; None if there is none."""
+        """Pop a clock's entries from a checkpoint's tensors, and return the clock; None if there is none."""
         if f"{prefix}.now" not in stored:
             return None
         others: list[ClockState] = []
@@ -103,7 +103,7 @@ class FlightState:
 
 @dataclass(frozen=True, eq=False)
 class PersonalState:
-    """Layers that clients keep for themselves.
+    """The server's summary of the personalised layers, which each client keeps for itself.
 
     Args:
         mean_K: mean of the clients' parameters.
@@ -116,10 +116,10 @@ class PersonalState:
 
 @dataclass(frozen=True, eq=False)
 class ServerState(MutableMapping[str, Any]):
-    """The server's state from round to round, with one field for each owner.
+    """The server's state from round to round, with one field for each component that keeps some.
 
     To a rule it is a mapping with the rule's own entries: ``server.state["velocity"]``. The mapping also has the
-    entries of all other owners, under the names by which checkpoints store them.
+    entries of all other components, under the names by which checkpoints store them.
 
     Args:
         rule: the rule's own tensors and plain values (see ``tensor_serialisation.py``).
@@ -131,7 +131,7 @@ class ServerState(MutableMapping[str, Any]):
         personal: mean of the layers that clients keep; None if all layers are shared.
         selection: the clients' history, and what the selection keeps (see ``selection/history.py``).
         privacy: what each client has spent under ``Local.privacy`` (see ``_coordinator/privacy/example_privacy.py``).
-        groups: bits and compressors' memory of the links between the servers of groups and the top.
+        groups: bits and compressors' memory of the links between the servers of groups and the top server.
         kinds: the kind of each client, and each kind's statistics and factors (see
             ``evaluation/client_kind_models.py``).
         ring: which workers are up to date, if they fail or leave (see ``_coordinator/rounds/ring_rounds.py``).
@@ -163,8 +163,8 @@ class ServerState(MutableMapping[str, Any]):
         stored = dict(self.rule)
         for owner, name in _PLAIN.items():
             stored |= {f"{owner}.{inner}": value for inner, value in getattr(self, name).items()}
-        for place, entries in self.uplink.items():
-            stored |= {f"uplink.{place}.{name}": value for name, value in entries.items()}
+        for position, entries in self.uplink.items():
+            stored |= {f"uplink.{position}.{name}": value for name, value in entries.items()}
         if self.clock:
             stored |= self.clock.stored()
         if self.flight:
@@ -174,7 +174,7 @@ class ServerState(MutableMapping[str, Any]):
             if self.flight.queues is not None:
                 stored["flight.queues"] = self.flight.queues()
             stored |= {f"start.{round}": x_P for round, x_P in self.flight.starts.items()}
-            stored |= {f"ahead.{place}": row_P for place, row_P in self.flight.rows.items()}
+            stored |= {f"ahead.{slot}": row_P for slot, row_P in self.flight.rows.items()}
             stored |= {f"told.{name}": value_K for name, value_K in self.flight.reports.items()}
         if self.personal:
             stored["personal layers.mean"] = self.personal.mean_K
@@ -183,7 +183,7 @@ class ServerState(MutableMapping[str, Any]):
 
     @classmethod
     def from_stored(cls, stored: Mapping[str, Tensor]) -> ServerState:
-        """The state with these entries. Names that belong to no other owner are the rule's."""
+        """Build the state from checkpoint entries. Those that belong to no other component are the rule's."""
         rule = dict(stored)
 
         def take(pattern: str) -> dict[str, Tensor]:
@@ -193,8 +193,8 @@ class ServerState(MutableMapping[str, Any]):
 
         uplink: dict[int, dict[str, Tensor]] = {}
         for name, value in take(r"uplink\.(\d+\..+)").items():
-            place, _, inner = name.partition(".")
-            uplink.setdefault(int(place), {})[inner] = value
+            position, _, inner = name.partition(".")
+            uplink.setdefault(int(position), {})[inner] = value
         clock, flight, personal = ClockState.taken(rule), None, None
         if "flight.message" in rule:
             queues = rule.pop("flight.queues", None)
@@ -203,7 +203,7 @@ class ServerState(MutableMapping[str, Any]):
                 rule.pop("flight.tasks", None),
                 int(rule.pop("flight.count", 0)),
                 starts={int(round): x_P for round, x_P in take(r"start\.(\d+)").items()},
-                rows={int(place): row_P for place, row_P in take(r"ahead\.(\d+)").items()},
+                rows={int(slot): row_P for slot, row_P in take(r"ahead\.(\d+)").items()},
                 reports=take(r"told\.(.+)"),
                 queues=None if queues is None else functools.partial(torch.clone, queues),
             )
@@ -304,7 +304,7 @@ class Server:
         name = "_deferred" if isinstance(x_P, Deferred) else "x_P"
         vars(self).update({name: x_P}, round=round, state=state, statistics=statistics)
 
-    if not TYPE_CHECKING:  # they would accept any attribute
+    if not TYPE_CHECKING:  # type checkers would otherwise accept any attribute
 
         def __getattr__(self, name: str) -> Any:
             if name == "x_P":
@@ -312,14 +312,14 @@ class Server:
             return object.__getattribute__(self, name)
 
     def fetch_model(self) -> None:
-        """Bring a deferred model here, so that the server no longer depends on the workers."""
+        """Fetch a deferred model into this process, so that the server no longer depends on the workers."""
         if deferred := vars(self).get("_deferred"):
             vars(self)["x_P"] = deferred.read()
             del vars(self)["_deferred"]
 
     @property
     def x_or_deferred(self) -> Tensor | Deferred:
-        """The model for another server, without fetching it."""
+        """The model or its ``Deferred`` handle, to pass to another ``Server`` without fetching it."""
         return vars(self).get("_deferred") or self.x_P
 
     def at(self, x_P: Tensor | Deferred, **state: Any) -> Server:
@@ -355,7 +355,7 @@ class Server:
         return x_P
 
     def parts(self) -> tuple[Any, ...]:
-        """The server as values for a client function; ``of`` puts them together again.
+        """The server as a flat tuple of arguments for a client function; ``of`` puts them together again.
 
         Tensors are transferred quickly, and moved to a GPU, only if they are separate values.
         """

@@ -18,7 +18,7 @@ from raysim._core.optimizer_calls import (
 )
 
 RunJobs = Callable[[Iterable[Callable[[], object]]], object]
-"""Does jobs in any order or at the same time, and returns when all are done."""
+"""A function that runs jobs in any order or concurrently, and returns when all are done."""
 
 
 class Stepped(NamedTuple):
@@ -32,12 +32,12 @@ class Stepper:
     """Takes the steps of a server optimiser in the calling thread, on the device of the model."""
 
     with_layers: Callable[[Optimizer, Tensor], Optimizer] | None = None
-    """Tells an optimiser the layers of the model that it is to step; None outside a run."""
+    """Returns an optimiser that knows the layer shapes of the flat model that it will update; None outside a run."""
 
     def step(
         self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Mapping[str, Tensor], lr: float
     ) -> Stepped:
-        """Take one step. The arguments keep their values, so that a round can be undone."""
+        """Take one optimiser step on copies of the model [P] and the state, so that a round can be undone."""
         x_1P = large_vectors.copy(x_P).unsqueeze(0)
         rows = state_to_keep(optimizer, x_1P)
         for name in state.keys() if is_users(optimizer) else rows.keys() & state.keys():
@@ -47,7 +47,7 @@ class Stepper:
 
     @contextmanager
     def in_use(self) -> Iterator[None]:
-        """Take all steps of ``Server.step`` in this thread, within the context."""
+        """Make ``Server.step`` use this stepper within the context, in the calling thread."""
         token = _current.set(self)
         try:
             yield
@@ -59,5 +59,5 @@ _current: ContextVar[Stepper] = ContextVar("stepper")
 
 
 def current_stepper() -> Stepper:
-    """Return the stepper that is in use; the plain one outside a run."""
+    """Return the stepper that is in use; outside a run, a new default ``Stepper``."""
     return _current.get(None) or Stepper()

@@ -77,7 +77,7 @@ def integer_keys(parts: Sequence[int | str | Tensor], count: int) -> list[int]:
 
 
 def _hash_parts(parts: Sequence[Any]) -> Any:
-    """Compute a key from Python's integers and NumPy's arrays, which are far quicker than torch for few numbers."""
+    """Hash the parts of a key as Python's integers or NumPy's arrays, far quicker than torch for few numbers."""
     z: Any = 0
     for value in parts:
         z = z ^ (value.astype(np.uint64) if getattr(value, "ndim", 0) else int(value) & _ALL)
@@ -125,10 +125,10 @@ def mask(parts: Sequence[int | str | Tensor], p: float, values: tuple[float, flo
     """Return float32: the first value where ``uniform(key(*parts), *shape) < p``, and the second elsewhere.
 
     Args:
-        parts: of one key; tensors among them are single numbers.
+        parts: the parts of one key; tensors among them are single numbers.
         p: probability of the first value.
         values: the two values.
-        shape: of the result.
+        shape: the shape of the result.
     """
     if 2.0**-24 < p < 1 - 2.0**-24 and not torch.compiler.is_compiling():
         numbers = _as_integers(parts)
@@ -169,7 +169,7 @@ _ROUNDS = [
 
 
 def _mask_on_cpu(key: int, p: float, values: tuple[float, float], count: int) -> np.ndarray:
-    """Compute a mask with NumPy's unsigned integers, in pieces that stay in the cache: several times as quick."""
+    """Compute a mask with NumPy's unsigned integers, in cache-sized chunks: several times as quick as torch."""
     bound, first, difference = _choice(p, values)
     found = np.empty(count, np.uint32)
     for begin in range(0, count, len(_STEPS)):
@@ -184,7 +184,7 @@ def _mask_on_cpu(key: int, p: float, values: tuple[float, float], count: int) ->
 
 @functools.lru_cache(maxsize=64)
 def _choice(p: float, values: tuple[float, float]) -> tuple[np.ndarray, ...]:
-    """Return the hash from which ``uniform`` is at least ``p``, the first value's bits, and those that differ."""
+    """Return the least hash whose ``uniform`` is at least ``p``, the first value's bits, and the XOR of both values."""
     first, second = np.array(values, np.float32).view(np.uint32)
     bound = math.ceil(float(np.float32(p)) * 2**24) << 40
     return np.array(bound, np.uint64), np.array(first), np.array(first ^ second)
@@ -218,11 +218,14 @@ def choice(key: Tensor, number: int, size: int) -> Tensor:
 
 
 PIECE = 1 << 15
-"""Random numbers that stay in a core's cache while they are computed."""
+"""How many random numbers are computed at a time, so that they stay in a core's cache."""
 
 
 def _largest(key: Tensor, number: int, size: int) -> tuple[Tensor, Tensor]:
-    """Return the numbers above a bound that almost always leaves more than ``size`` of them, and their positions."""
+    """Return the candidates for the ``size`` largest of ``bits(key, number)``, and their positions.
+
+    They are the values above a threshold that almost always leaves more than ``size`` of them.
+    """
     expected = size + 8 * size**0.5 + 64  # eight standard deviations more
     bound = min((1 << 63) - 1, (1 << 63) - int(expected / number * 2**64))
     steps = torch.arange(1, PIECE + 1, dtype=torch.int64, device=key.device) * GOLDEN
@@ -258,7 +261,7 @@ def log_gamma_variate(key_: Tensor, alpha: float, *shape: int) -> Tensor:
 
 
 def _gamma_tries(key_e: Tensor, alpha: float, tries: int, skip: int) -> tuple[Tensor, Tensor]:
-    """Return the logarithm of the first accepted try, and whether there was one, for alpha >= 1."""
+    """Return for each key the logarithm of the first accepted Gamma sample (alpha >= 1), and whether there was one."""
     d = alpha - 1 / 3
     c = 1 / (9 * d) ** 0.5
     x = normal(key(key_e, "normal", skip), tries).to(torch.float64)
@@ -270,5 +273,5 @@ def _gamma_tries(key_e: Tensor, alpha: float, tries: int, skip: int) -> tuple[Te
 
 
 def _open(z: Tensor) -> Tensor:
-    """Return uniform float64 strictly between 0 and 1."""
+    """Convert random int64 to uniform float64 strictly between 0 and 1."""
     return (_shift_right(z, 11).to(torch.float64) + 0.5) * 2.0**-53

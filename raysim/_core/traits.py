@@ -1,4 +1,4 @@
-"""Reads what a part states about itself, under names that users' older parts may use for something else."""
+"""Reads the traits that a component declares, even if a user's older component uses their names for something else."""
 
 from __future__ import annotations
 

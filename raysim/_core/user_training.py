@@ -1,4 +1,4 @@
-"""The user's PyTorch code as parts of ``Local``: an optimiser, a scheduler, or a whole training function.
+"""The user's PyTorch code as components of ``Local``: an optimiser, a scheduler, or a whole training function.
 
 Their further parameters are fields, so that YAML and sweeps can set them. The form "own" runs them.
 """

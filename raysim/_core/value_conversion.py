@@ -1,4 +1,4 @@
-"""Convert the values that parts are given, such as numbers and arrays of numpy and torch, to plain Python."""
+"""Convert the values that components are given, such as numbers and arrays of numpy and torch, to plain Python."""
 
 from __future__ import annotations
 

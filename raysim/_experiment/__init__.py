@@ -1,1 +1,1 @@
-"""The description of an experiment, its YAML, its stored runs and its result."""
+"""An experiment (``Simulation``), its checks, stop rules and YAML, and its stored runs, result and exported model."""

@@ -1,4 +1,4 @@
-"""Check that an experiment's parts can run together, and warn of fields that they leave without effect."""
+"""Check that an experiment's components can run together, and warn of fields that they leave without effect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An experiment: its parts are checked when it is built, and ``run`` runs it."""
+"""``Simulation``, an experiment: its components are checked when it is built, and ``run`` runs it."""
 
 from __future__ import annotations
 

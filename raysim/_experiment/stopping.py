@@ -123,7 +123,7 @@ class Stop(Plugin):
         return next(((name, limit) for name in BUDGETS if (limit := getattr(self, name)) is not None), None)
 
     def on(self, evaluation: Evaluation, headline: str = "loss") -> Stop:
-        """Return the entry with the metric that it watches by default, given a run's evaluation and headline."""
+        """Return this rule with the default ``metric`` of patience: ``headline``, on validation data if any."""
         if self.patience is None or self.metric is not None:
             return self
         return replace(self, metric=evaluation.on_validation(headline))
@@ -136,9 +136,9 @@ class Stop(Plugin):
         """
         assert self.column is not None, "a budget has no direction"
         metrics = simulation.evaluation.metrics
-        own: Iterator[Mode] = (m.better for m in metrics if f"_{m.column}_" in f"_{self.column}_")
+        declared: Iterator[Mode] = (m.better for m in metrics if f"_{m.column}_" in f"_{self.column}_")
         given = self.mode or simulation.evaluation.direction(self.column)
-        return better(self.column, given or next(own, None), HOW)
+        return better(self.column, given or next(declared, None), HOW)
 
     def fit(self, simulation: Experiment) -> None:
         """Raise ConfigError if the experiment's fields show that it can never have this metric or budget."""
@@ -201,7 +201,8 @@ class WithStops(Experiment, Protocol):
 def stops_of(simulation: WithStops) -> tuple[Stop, ...]:
     """Return an experiment's stop rules, and one for each privacy budget in its uplink and its local training.
 
-    Clients normally stop before they exceed the latter. This rule undoes a round in which they could not know.
+    Clients normally stop before they exceed the budget of local training. Its rule undoes a round in which they could
+    not know beforehand that they would.
     """
     mechanisms = [t for t in simulation.uplink if isinstance(t, GaussianMechanism)]
     budgets = [Stop(epsilon=m.epsilon) for m in mechanisms if m.epsilon is not None]
@@ -217,7 +218,7 @@ def _with_metrics(simulation: WithStops) -> list[Stop]:
 
 
 def stop_cautions(simulation: WithStops) -> list[str]:
-    """Return a warning for each stop rule that watches the global model although clients use their own."""
+    """Return a warning for each stop rule that watches the global model although clients use personal models."""
     columns = [rule.column for rule in _with_metrics(simulation) if rule.column]
     return [text for column in columns if (text := caution("Simulation.stop", column, [simulation]))]
 
@@ -241,7 +242,7 @@ def require_counted(simulation: WithStops, totals: Mapping[str, Any]) -> None:
 class Ending:
     """Decides whether a run is over, using only its metrics and totals, in the order in which they arrive.
 
-    ``reason`` says why it is over, or is "".
+    ``reason`` says why the run is over; it is "" while the run goes on.
 
     Args:
         simulation: the experiment.
@@ -303,7 +304,10 @@ class Ending:
             self.reason = _budget_reason("seconds", limit, round)
 
     def see(self, numbers: Mapping[str, Any], evaluated: bool = True) -> None:
-        """Record a row of metrics; or the totals and reports after a round, which do not use up patience."""
+        """Record a row of metrics, and set ``reason`` if it ends the run.
+
+        With ``evaluated=False`` the row has only the totals and reports after a round, and does not use up patience.
+        """
         self._missing -= numbers.keys()
         if self.reason:
             return
@@ -343,7 +347,7 @@ class Ending:
         return any(totals.get(name, 0) * growth > limit for name, limit in self.budgets if name != "seconds")
 
     def _why(self, i: int, rule: Stop, signed: float, round: int, mode: Mode) -> str:
-        """Return why a rule on a metric ends the run, or "".
+        """Update the best value for a patience rule, and return why a target or patience ends the run, or "".
 
         Args:
             i: index of the rule.
@@ -373,7 +377,7 @@ class Ending:
             ConfigError: the run does not measure them.
         """
         if "loss" not in row and self._simulation.evaluation.function is None:
-            # A guess was left out, with a warning that such rules never apply.
+            # The metrics of a wrongly guessed loss were left out, with a warning that rules on them never apply.
             guessed = {"loss", "accuracy", "perplexity"}
             self._missing = {name for name in self._missing if guessed.isdisjoint(name.split("_"))}
         if self._missing and row["round"] >= self._every and math.isfinite(row.get("loss", 0)):
@@ -406,7 +410,7 @@ def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
 
     Args:
         simulation: the experiment.
-        rows: all its metrics. They omit the round that would have exceeded a budget. If no other rule holds, the answer
+        rows: all its metrics. They omit the round that would have exceeded a budget. If no other rule holds, the result
             is the budget that one more round, at up to twice the recent cost, would exceed most.
     """
     rows = list(rows)
@@ -425,7 +429,7 @@ def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
 
 
 def reason_in_brackets(why: str, round: int, told: set[str]) -> str:
-    """Return " (why)" for a line of progress; only the round if an earlier line has ``told`` this reason."""
+    """Return " (why)" for a progress line, and add the reason to ``told``; " (round N)" if it was there already."""
     text = f"round {round}" if why in told else why
     told.add(why)
     return f" ({text})" if why else ""

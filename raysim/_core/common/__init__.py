@@ -1,1 +1,1 @@
-"""Small helpers that several packages share."""
+"""Small shared helpers: hints for error messages, nested tensors, norms, metric names, and torch's losses."""

@@ -1,4 +1,4 @@
-"""Equality of parts and values that may hold arrays."""
+"""Equality of components and values that may hold arrays."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Euclidean norms of rows of any size.
+"""Euclidean norms of rows, rescaled so that very large or small values neither overflow nor underflow.
 
 In float32 the square of a number below 1e-23 is 0, and that of one above 2e19 is infinite. Gradients do get that small,
 for example on a client with one class. Such rows are measured in another unit. It is a power of two, so dividing by it

@@ -1,4 +1,4 @@
-"""Data whose items only the user's functions read. Their arrays have a row of zeros for each example."""
+"""Placeholder arrays, with a row of zeros per example, for data that only the user's functions can read."""
 
 from __future__ import annotations
 

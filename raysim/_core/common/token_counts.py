@@ -1,4 +1,4 @@
-"""The tokens of an example, for totals and batch sizes in tokens."""
+"""Counts the tokens per example, for totals and batch sizes in tokens."""
 
 from __future__ import annotations
 

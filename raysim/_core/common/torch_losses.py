@@ -1,4 +1,4 @@
-"""The usual losses of torch: which outputs they take, and which of these are right, for the column accuracy."""
+"""Recognises torch's usual losses: which outputs they take, and how accuracy is computed for each."""
 
 from __future__ import annotations
 

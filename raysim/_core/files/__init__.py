@@ -1,1 +1,1 @@
-"""Files and folders: paths in an experiment, names of folders, encodings of text, locks, and storage at URLs."""
+"""Files and folders: paths, atomic writes, locks, encodings, URLs, a job's cached inputs, shared arrays, and tables."""

@@ -1,4 +1,4 @@
-"""Keeps what a job reads in a temporary folder, which its processes on this machine share.
+"""Caches a job's input files and data in a temporary folder, which its processes on this machine share.
 
 Runs read the user's files as usual. A copy is used only once the original has changed.
 """

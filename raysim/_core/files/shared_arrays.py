@@ -1,4 +1,4 @@
-"""Pickles large arrays and tensors as places in a file, which the processes of this machine map copy-on-write.
+"""Pickles large arrays and tensors as offsets into a file, which the processes of this machine map copy-on-write.
 
 The file has no name, so even a kill leaves nothing behind; other processes open it through /proc. Without /proc, or
 without room on the disk, arrays are pickled as usual.

@@ -1,1 +1,1 @@
-"""The process and its libraries: cores, memory, imports, and the private names of torch."""
+"""The process and its libraries: cores, memory, signals, open files, imports, CPU kernels, and torch's private API."""

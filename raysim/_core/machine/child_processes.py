@@ -1,4 +1,4 @@
-"""Lets the user's code end the processes that it forks, although raysim and Ray handle SIGTERM."""
+"""Restores the default SIGTERM action in processes that the user's code forks, since raysim and Ray handle it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Imports large libraries sooner in the processes that are raysim's own: the command line and its actors."""
+"""Speeds up the import of large libraries in raysim's own processes: the command line and its actors."""
 
 from __future__ import annotations
 

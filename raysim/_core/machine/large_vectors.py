@@ -1,10 +1,10 @@
-"""Memory for vectors of a large model's size, which comes straight from the system.
+"""Allocates CPU tensors of a large model's size with ``mmap``, and reuses the freed ones.
 
-In the C library's heap, such vectors would leave holes of their own size. New pages are slow, since each is fetched at
-its first use. So these are huge pages where Linux offers them, and during a run a new vector takes the place of a freed
-one: there are never more of them than were in use at once.
+In the C library's heap, such vectors would leave holes of their own size. Fresh pages are slow, since each causes a
+page fault at its first use. So the vectors use huge pages where Linux offers them, and during a run a new vector reuses
+the memory of a freed one: there are never more of them than were in use at once.
 
-Smaller tensors, and those on other devices, are torch's own.
+Smaller tensors, and those on other devices, come from torch's allocator.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ import torch
 from torch import Tensor
 
 LARGE = 16 << 20
-"""Bytes from which a vector is large: four million numbers."""
+"""The size in bytes from which a vector counts as large: four million float32 numbers."""
 
 _freed: list[mmap.mmap] | None = None
 
 
 def reuse(on: bool) -> None:
-    """Return freed vectors to the system, and from now on keep them for new ones, or not."""
+    """Return the cached vectors to the system, and switch the caching of freed vectors on or off."""
     global _freed
     _freed = [] if on else None
 
@@ -65,7 +65,11 @@ def add(x: Tensor, y: Tensor, factor: float = 1) -> Tensor:
 
 
 def for_result(x: Tensor, *others: Tensor) -> Tensor | None:
-    """Return ``out`` for an operation on each number of x: memory if the result is large and like x, else None."""
+    """Return a buffer for the ``out`` argument of an elementwise operation, or None to let torch allocate the result.
+
+    There is a buffer only if x is large, the other operands have its dtype and its shape or are scalars, and no operand
+    requires a gradient.
+    """
     if not _is_large(x, x.shape):
         return None
     alike = all(t.shape in (x.shape, ()) and t.dtype == x.dtype and not t.requires_grad for t in (x, *others))
@@ -80,7 +84,7 @@ def _large(like: Tensor, shape: Sequence[int], zero: bool) -> Tensor:
     size = math.prod(shape) * like.itemsize
     try:
         memory = (None if zero else _reuse_freed(size)) or _map_memory(size)
-    except (OSError, OverflowError):  # callers know torch's error for a lack of memory
+    except (OSError, OverflowError):  # let torch raise its out-of-memory error, which callers handle
         return like.new_zeros(shape)
     array = np.frombuffer(memory, np.uint8)  # it lives as long as any view of the tensor
     if not zero:  # zeros never take a freed vector, so they must not add one
@@ -96,9 +100,9 @@ def _map_memory(size: int) -> mmap.mmap:
 
 
 def _reuse_freed(size: int) -> mmap.mmap | None:
-    """Return a freed vector of this size. Those of other sizes that come first go back to the system."""
+    """Pop cached buffers until one has this size in bytes, and return it or None. The others go back to the system."""
     freed = _freed or []
-    with contextlib.suppress(IndexError):  # and not a test before, since another thread may take the last
+    with contextlib.suppress(IndexError):  # testing for emptiness first would race with other threads
         while True:
             if len(memory := freed.pop()) == size:
                 return memory

@@ -1,4 +1,4 @@
-"""Writes out the files that the user's code keeps open, in the processes that are raysim's own."""
+"""Flushes the files that the user's code leaves open in raysim's own processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lets every run begin with the user's parts as they were built, even if a part keeps state in ``self``.
+"""Resets the user's components before each run to how they were built, even if they keep state in ``self``.
 
 A part keeps what a run has left in it, for the program to read, until its next run begins. Then that is undone, except
 where the program has changed the attribute since.

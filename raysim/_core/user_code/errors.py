@@ -1,4 +1,4 @@
-"""Errors of the user's code: short tracebacks, and their way from one process to another."""
+"""Errors of the user's code: shortens their tracebacks, and carries them from one process to another."""
 
 from __future__ import annotations
 

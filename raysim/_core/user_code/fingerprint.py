@@ -1,4 +1,4 @@
-"""Digests of what no file can hold: arrays, networks, and the user's own code.
+"""Digests of values that YAML cannot hold: arrays, networks, and the user's own code.
 
 ``fingerprint`` returns a few words and a digest, such as ``float32[60, 6] 1f0c9a...`` or ``mine.net code:77b2e0...``.
 This is a stored format, so what it covers is fixed: a function's code, its closure, and the global variables that it

@@ -1,4 +1,4 @@
-"""Finds the user's modules that some experiments may run, and lets imports use their text of that moment."""
+"""Snapshots the source of the user's modules when a job starts, and serves later imports from that snapshot."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Experiments as YAML files and back. Start with ``reading.py``: it has the whole way from a text to an object.
+"""Experiments as YAML files and back. Start with ``reading.py``, which turns a text into an experiment.
 
-To this package an experiment is a part like any other, so it stands below ``Simulation``.
+This package treats an experiment as a component like any other, so it is a lower layer than ``Simulation``.
 
 Names are imported when they are first used. Waiting jobs and the web server read YAML and apply overrides, and must
 not load torch for it.

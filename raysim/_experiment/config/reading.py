@@ -1,4 +1,4 @@
-"""The way from YAML to an experiment, which ``Simulation.from_yaml`` and ``experiment_file.py`` take.
+"""Builds an experiment from YAML, for ``Simulation.from_yaml`` and ``experiment_file.py``.
 
 With the override ``local.optimizer.lr=0.5``, a field takes three steps:
 

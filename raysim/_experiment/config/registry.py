@@ -1,4 +1,4 @@
-"""Find the class for a ``name`` in a file: one of raysim's parts, a paper's method, or the user's own code."""
+"""Find the class for a ``name`` in a file: a built-in component, a paper's method, or the user's own code."""
 
 from __future__ import annotations
 

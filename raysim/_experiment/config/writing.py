@@ -1,4 +1,4 @@
-"""Write experiments as YAML, and find the parts of them that are the user's own."""
+"""Write experiments as YAML, and find their user-defined components."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Stored runs: the files of a run's folder, and how they are read and checked. Each file imports only those below it.
 
 rebuild_network.py        builds a result's network and examples, without the data
-load_component.py         builds one part of an experiment whose others are not at hand
+load_component.py         builds one component of an experiment whose others are unavailable
 experiment_comparison.py  reads a run's experiment, and refuses one that the run did not begin with
 result_matching.py        decides whether a stored result belongs to an experiment
 digests.py                digests what many experiments read, each thing once
@@ -13,6 +13,7 @@ moved_files.py            finds data and code that have moved with a result's fo
 client_models.py          reads one client's own model from a checkpoint
 reading.py                reads a folder for results, figures and commands
 checkpoint.py             writes, uploads, finds and reads checkpoints
+remote_rows.py            lets workers write and read their checkpoint files at a URL directly
 row_files.py              writes and reads the rows that clients keep, without copying all of them
 report_files.py           keeps the report of a study, sweep or search of regimes, and knows when it is outdated
 url_mirror.py             keeps a working folder and a URL alike, for sweeps and probes

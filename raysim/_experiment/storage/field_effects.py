@@ -1,4 +1,4 @@
-"""What each field of an experiment changes.
+"""Classifies the fields of an experiment by what changing them affects.
 
 Code that reuses something of another experiment names the effects that do not matter to it, and lists no fields.
 """

@@ -1,4 +1,4 @@
-"""Builds one part of a stored experiment whose other parts are not at hand: arrays in Python, or a user's code."""
+"""Builds one component of a stored experiment, even if others need arrays or user code that are unavailable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lets hosts write and read their files of a checkpoint behind a URL, so that the rows do not pass through the head."""
+"""Lets workers write and read per-client checkpoint files at a URL directly, bypassing the head node."""
 
 from __future__ import annotations
 

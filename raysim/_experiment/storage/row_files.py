@@ -1,4 +1,4 @@
-"""Files with the rows that clients keep, in the format safetensors.
+"""Safetensors files with the state that clients keep between rounds, one row per client.
 
 These rows may fill most of a machine's memory. The library would copy all of them to write or read a file, so this
 module writes them piece by piece, and reads them in place.

@@ -1,4 +1,4 @@
-"""How a table is written, and where its header is."""
+"""The dialect of a text table (separator, encoding, decimal mark), and the position of its header."""
 
 from __future__ import annotations
 

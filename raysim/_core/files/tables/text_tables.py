@@ -1,4 +1,4 @@
-"""Tables whose types are found from their cells. pyarrow parses them; a pass row by row finds what it stumbles on."""
+"""Tables whose column types are inferred from their cells. pyarrow parses them; a row-by-row pass locates errors."""
 
 from __future__ import annotations
 

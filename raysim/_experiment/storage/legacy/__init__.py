@@ -1,1 +1,1 @@
-"""What folders of earlier formats lack, inferred from what they have."""
+"""Infers what run folders of legacy formats did not record."""

@@ -1,4 +1,4 @@
-"""The form of a run's examples, from what the releases before data_outline.json recorded."""
+"""Infers the shapes and types of a run's examples for legacy folders, which have no data_outline.json."""
 
 from __future__ import annotations
 
