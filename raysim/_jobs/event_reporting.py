@@ -25,10 +25,12 @@ Tell = Callable[[str], object]
 
 @dataclass
 class _Job:
+    """The reporting state of the current job: its progress, its listeners and its open displays."""
+
     tracker: JobTracker
     listeners: list[JobListener]
     views: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
-    seen: set[str] = field(default_factory=set)  # the texts of notices and warnings
+    seen: set[str] = field(default_factory=set)  # the texts of the notices and warnings reported so far
 
 
 _JOB: ContextVar[_Job | None] = ContextVar("job", default=None)
@@ -39,14 +41,14 @@ _LISTENERS: ContextVar[tuple[JobListener, ...]] = ContextVar("job_listeners", de
 def report_job(
     kind: Kind, name: str, progress: bool | None = False, tell: Tell | None = None
 ) -> Iterator[None]:
-    """Make the context a job, in which each notice and warning comes once.
+    """Track the code within the context as one job, and report each distinct notice and warning only once.
 
     Args:
-        kind: what the job is.
-        name: the job's.
-        progress: True draws the progress in a terminal or notebook, and prints lines. None only draws it, unless there
-            is ``tell``.
-        tell: gets all lines, which are then not printed.
+        kind: the type of job, such as a study or a sweep.
+        name: the name of the job.
+        progress: True draws the progress in a terminal or notebook, and prints a line for events. None only draws the
+            progress, and only if ``tell`` is not given. False does neither.
+        tell: a callback that receives each line instead of it being printed.
     """
     job = _Job(JobTracker(kind, name), list(_LISTENERS.get()))
     if tell is not None:
@@ -69,7 +71,7 @@ def report_job(
 def join_job(
     kind: Kind, name: str, progress: bool, tell: Tell | None
 ) -> contextlib.AbstractContextManager[None]:
-    """Return the context of ``report_job``, unless this code is part of a job already."""
+    """Return the context manager of ``report_job``, or one that does nothing if a job is already being tracked."""
     return contextlib.nullcontext() if _JOB.get() else report_job(kind, name, progress, tell)
 
 
@@ -115,14 +117,14 @@ def report(event: Event) -> None:
 
 
 def report_start(folder: Path | str | None) -> None:
-    """Report that all methods are planned, and from now on keep the progress in a folder that the job has checked."""
+    """Report that planning has ended, and start writing the progress to ``folder``, which the job has validated."""
     report(Started())
     if folder is not None and (job := _JOB.get()):
         job.views.enter_context(keep_progress(folder, job.tracker.current))
 
 
 def notify(text: str, may_recur: bool = False) -> None:
-    """Report a ``Notice``."""
+    """Report a message to the user as a ``Notice``. A repeated text is dropped unless ``may_recur`` is set."""
     report(Notice(text, may_recur))
 
 
@@ -137,7 +139,7 @@ def report_end_of_wait(text: str) -> None:
 
 
 def has_listeners() -> bool:
-    """Return whether the job's lines reach the user."""
+    """Return whether a job is being tracked and has a listener, so that its messages reach the user."""
     job = _JOB.get()
     return bool(job and job.listeners)
 

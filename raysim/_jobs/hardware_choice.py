@@ -1,6 +1,9 @@
-"""Choose the hardware of a job of many runs: a sweep, a study, or a search of regimes.
+"""Chooses CPUs or GPUs, and the number of processes, for a sweep, a study or a search of regimes.
 
 The choice is made once, from all of the work, so that runs which are compared train on the same kind of device.
+
+A *stack* is a group of runs that train together as one vectorised batch. A ``Kind`` is a group of stacks with the same
+sizes and code, of which only one has to be measured.
 """
 
 from __future__ import annotations
@@ -44,31 +47,33 @@ from raysim._jobs.runner import PoolRunner
 from raysim._report.units import count_text
 from raysim.data import Arrays
 
-MOST_PROCESSES = 200  # that a job asks for unless ``concurrent`` says more, as in Ray Tune
-MOST_SHARING = 4  # processes on a GPU; they take turns on it, and gain only while it waits for their launches
-MEASURED = 4096  # examples whose activations a process must have room for, to evaluate
+MOST_PROCESSES = 200  # default limit on the processes of a job, as in Ray Tune; ``concurrent`` overrides it
+MOST_SHARING = (
+    4  # most processes per GPU; they take turns, so they only fill the gaps between kernel launches
+)
+MEASURED = 4096  # examples whose activations must fit into the GPU memory of a process during evaluation
 
 _WORDS = {"cpu": "CPUs", "cuda": "GPUs"}
 
 
 @dataclass(frozen=True)
 class ManyRuns:
-    """Work of many runs.
+    """The workload of a job: its runs, and the settings that limit where they can train.
 
     Args:
-        placement: that of every run.
-        stacks: all runs, in the groups that train together. They are read only if there is a GPU or several cores.
+        placement: the placement that all runs share.
+        stacks: all runs, grouped into vectorised batches. They are read only if there is a GPU or several cores.
         runs: the most runs that can train at once; 0 if all have ended.
         route: "ray" if the runs need Ray, "tune" if Ray Tune places them, "process" if they must stay in this process,
             else "either".
         share: GPUs that the user gives each process; 0 for CPUs, None to choose.
-        began_on: the device of runs that have ended, "cpu" or "cuda"; "" if there are none; "any" if each chose its
-            own, as in sweeps of earlier releases.
+        began_on: the device of the runs that have already ended, "cpu" or "cuda"; "" if there are none; "any" if each
+            run chose its own device, as in sweeps of earlier releases.
         seeds: how many stacks a process holds at once.
         concurrent: the user's limit of processes, or of runs with client actors; None for as many as fit.
         reused: how many prepared experiments a process keeps for later runs.
-        asks_at_once: no limit can hold its runs back, as in population-based training.
-        writes_to_url: its runs have folders at a URL, for which only this process may have the settings.
+        asks_at_once: True if all runs ask for resources at once, whatever the limit, as in population-based training.
+        writes_to_url: True if the runs write to remote storage, whose settings may exist only in this process.
     """
 
     placement: Placement
@@ -85,7 +90,7 @@ class ManyRuns:
 
     @staticmethod
     def of_all(works: Sequence[ManyRuns]) -> ManyRuns:
-        """Return the work of several searches with one placement. Other settings are the first one's."""
+        """Merge the workloads of searches with one placement. Settings that do not add up come from the first."""
         return replace(
             works[0],
             stacks=itertools.chain.from_iterable(work.stacks for work in works),
@@ -102,12 +107,12 @@ class ManyRuns:
 
     @property
     def limit(self) -> int:
-        """The most processes that it may have."""
+        """The largest number of processes that the job may use."""
         return min(self.runs, self.concurrent or MOST_PROCESSES)
 
     @functools.cached_property
     def all_stacks(self) -> list[Sequence[Simulation]]:
-        """A list of ``stacks``, which may be an iterator."""
+        """``stacks`` as a list, cached because ``stacks`` may be an iterator that can be read only once."""
         return list(self.stacks)
 
     @functools.cached_property
@@ -117,12 +122,12 @@ class ManyRuns:
 
     @functools.cached_property
     def program_parts(self) -> dict[str, Any]:
-        """The parts that may read or change variables of the calling program."""
+        """The components that may read or change variables of the user's calling program."""
         return parts_of_program(self.experiments)
 
     @functools.cached_property
     def may_leave(self) -> bool:
-        """True if its settings allow several processes of this machine."""
+        """True if the job's settings allow it to train in several subprocesses on this machine."""
         most = min(self.limit, usable_cores())
         if most < 2 or self.route == "process" or self.placement.threads or self.writes_to_url:
             return False
@@ -130,7 +135,10 @@ class ManyRuns:
 
     @functools.cached_property
     def capacity(self) -> Capacity:
-        """Its work and its room on this machine. The program must not notice that they are measured."""
+        """The job's estimated seconds on one core, and the number of processes that fit into this machine's memory.
+
+        Measuring runs the user's code, so the variables of the user's program are restored afterwards.
+        """
         most = min(self.limit, usable_cores())
         if self.may_leave:
             with contextlib.suppress(Exception), leave_no_trace(self._save_variables()):
@@ -139,27 +147,34 @@ class ManyRuns:
 
     @functools.cached_property
     def local_processes(self) -> int:
-        """How many processes of this machine it begins with; 0 if it begins in this one."""
-        with contextlib.suppress(Exception):  # from the program's objects
-            # Code that acts outside its variables first shows in this process whether it changes them too.
+        """The number of local worker processes that the job starts with; 0 if it starts in this process."""
+        with contextlib.suppress(Exception):  # the user's objects may raise anything when they are inspected
+            # Code with effects that cannot be undone, such as writing files, starts in this process. That shows
+            # whether it also changes the variables of the program.
             if self.may_leave and not self._save_variables().lasting:
                 return self.capacity.processes if self.capacity.seconds > local_capacity.WORTH else 0
         return 0
 
     def _save_variables(self) -> SavedVariables:
-        parts = self.program_parts.values()  # of which arrays of examples are only read
+        parts = self.program_parts.values()  # arrays of examples are only read, so they need no copy
         return SavedVariables([(part.loss, part.augment) if type(part) is Arrays else part for part in parts])
 
     def may_use_cores(self, hardware: Hardware) -> bool:
-        """Return whether it can train in several processes without Ray, on this hardware."""
-        place = self.placement
-        if place.actors or hardware.share or _needs_ray(self) or hardware.device_of(place) == "cuda":
+        """Return whether the job can train in several processes without Ray, on this hardware."""
+        placement = self.placement
+        if placement.actors or hardware.share or _needs_ray(self) or hardware.device_of(placement) == "cuda":
             return False
         return not (self.began_on == "any" and has_usable_gpu()) and self.may_leave
 
 
 class _Gpus(NamedTuple):
-    """The GPUs that a job can use, the fewest cores for each on any node, and how many a cluster can grow to."""
+    """The GPUs that a job can use.
+
+    Args:
+        number: the GPUs that are available now.
+        cores_each: the smallest ratio of cores to GPUs on any node.
+        possible: the GPUs that the cluster can grow to.
+    """
 
     number: int
     cores_each: float = 1.0
@@ -167,7 +182,14 @@ class _Gpus(NamedTuple):
 
 
 class _Work(NamedTuple):
-    """A kind's rounds and their times; whether a run alone would choose a GPU, and whether its code may need one."""
+    """The estimated work of one ``Kind`` of stacks.
+
+    Args:
+        rounds: the total rounds of all its stacks.
+        times: the seconds of one round on a core and on a GPU.
+        chooses_gpu: True if one of its runs would choose a GPU outside a job.
+        needs_gpu: True if the user's code may work only on a GPU.
+    """
 
     rounds: float
     times: RoundTimes
@@ -176,14 +198,19 @@ class _Work(NamedTuple):
 
 
 class _Fit(NamedTuple):
-    """What a GPU has shown: why the runs should avoid it, if so, and how many of their processes it holds."""
+    """The result of trying the runs on a GPU.
+
+    Args:
+        obstacle: why the runs should not use the GPU; "" if they can.
+        processes: how many of their processes fit into its memory.
+    """
 
     obstacle: str = ""
     processes: int = 1
 
 
 def choose_hardware(job: ManyRuns) -> Hardware:
-    """Return the hardware for all runs of a job. With GPUs or on a cluster, say what it is and the most of it.
+    """Return the hardware for all runs of a job. With GPUs or on a cluster, report the choice and its limit.
 
     Raises:
         ConfigError: the cluster can never hold a run.
@@ -207,11 +234,11 @@ def choose_hardware(job: ManyRuns) -> Hardware:
 
 
 def _choose_device(job: ManyRuns) -> Hardware:
-    place = job.placement
+    placement = job.placement
     is_asked = job.asks_for_gpus
     if (
-        place.actors
-        or place.device == "cpu"
+        placement.actors
+        or placement.device == "cpu"
         or (not is_asked and (portable_kernels.ACTIVE or job.began_on == "any"))
     ):
         return AS_PLACED
@@ -224,10 +251,10 @@ def _choose_device(job: ManyRuns) -> Hardware:
         return _weigh_gpus(job, gpus)
     if is_asked and job.route == "process":
         return _in_this_process() if gpus.number else Hardware("cuda")
-    if job.share or (is_asked and _needs_ray(job)):  # Ray may start machines for it, or refuses it
+    if job.share or (is_asked and _needs_ray(job)):  # Ray starts machines for the request, or rejects it
         return _on_ray(job, gpus, job.share or 1.0)
     if is_asked or not gpus.possible:
-        return AS_PLACED  # runs that need a GPU say why there is none
+        return AS_PLACED  # a run that needs a GPU reports itself why there is none
     if job.began_on != "cuda":
         return _on_cpus("too few machines with free GPUs are running")
     notify("Earlier runs trained on GPUs, so the job asks for one. For more, set placement.device=cuda.")
@@ -238,10 +265,10 @@ def _choose_device(job: ManyRuns) -> Hardware:
 
 
 def _find_gpus(job: ManyRuns) -> _Gpus:
-    """Return the GPUs that are there now. Machines that a cluster could add cost money, so they must be asked for."""
+    """Return the GPUs available now. Autoscaling costs money, so it is used only if the user asks for GPUs."""
     if not on_workers(job.placement):
         ray = _joined_ray()
-        # In the user's own task or trial, other GPUs belong to other work.
+        # Inside a Ray task or Tune trial of the user's, other GPUs belong to other work.
         is_worker = ray and ray.get_runtime_context().worker.mode == ray.WORKER_MODE
         if job.route == "process" or (job.route == "either" and (is_worker or not has_usable_gpu())):
             return _Gpus(int(has_usable_gpu()))
@@ -256,7 +283,7 @@ def _find_gpus(job: ManyRuns) -> _Gpus:
     if not nodes:
         return _Gpus(int(not _needs_ray(job)), possible=possible)
     number = int(sum(node["GPU"] for node in nodes))
-    if possible > number and not job.asks_for_gpus:  # to wait for a busy GPU would start another machine
+    if possible > number and not job.asks_for_gpus:  # waiting for a busy GPU would start another machine
         number = capacity.free_gpus()
         number = 0 if job.asks_at_once and number < job.limit else number
     return _Gpus(number, min(node["CPU"] / node["GPU"] for node in nodes), possible)
@@ -268,7 +295,7 @@ def _needs_ray(job: ManyRuns) -> bool:
 
 @contextlib.contextmanager
 def borrow_ray(jobs: Sequence[ManyRuns]) -> Iterator[None]:
-    """At the end, stop a Ray that was started only to share the one GPU, since the program may start its own."""
+    """On exit, shut Ray down if it was started only to share a single GPU, since the user may start Ray later."""
     is_asked = any(_needs_ray(job) or job.share or job.placement.actors for job in jobs)
     may_stop = not (is_asked or _joined_ray())
     try:
@@ -284,7 +311,11 @@ def _joined_ray() -> ModuleType | None:
 
 
 def count_shares(job: ManyRuns, kinds: list[Kind], number: int, cores_each: float) -> tuple[int, bool]:
-    """Return the processes for each of so many GPUs, or 0 if CPUs are faster; and whether a run alone takes one."""
+    """Decide how many processes should share each of ``number`` GPUs.
+
+    Returns:
+        The processes per GPU, or 0 if CPUs are faster; and whether some run would choose a GPU outside a job.
+    """
     gpus = _Gpus(number, cores_each)
     width = min(job.limit, math.ceil(job.runs * len(job.all_stacks) / sum(map(len, job.all_stacks))))
     # Ray fills one GPU before the next, so there must be work for every share.
@@ -292,7 +323,7 @@ def count_shares(job: ManyRuns, kinds: list[Kind], number: int, cores_each: floa
     sharing = max(1, min(wanted, int(gpus.cores_each / job.placement.process_cpus)))
     may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
     if may_stay and sharing > 1:
-        # Ray's processes, which share a GPU, do not watch the program's variables.
+        # Sharing a GPU takes Ray workers, which do not detect changes to the variables of the user's program.
         must_stay = job.program_parts or any(sim.loggers for sim in job.experiments)
         sharing = 1 if must_stay else min(sharing, job.local_processes or 1)
     may_choose = not job.asks_for_gpus and job.began_on != "cuda"
@@ -305,7 +336,7 @@ def count_shares(job: ManyRuns, kinds: list[Kind], number: int, cores_each: floa
 
 
 def _weigh_gpus(job: ManyRuns, gpus: _Gpus) -> Hardware:
-    """Return the hardware of a job that has found GPUs, and may choose its shares of them."""
+    """Choose between CPUs, one GPU in this process and GPUs on Ray, if the user has set no GPU share."""
     kinds = find_kinds(job.all_stacks)
     sharing, chooses_gpu = count_shares(job, kinds, gpus.number, gpus.cores_each)
     may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
@@ -326,7 +357,7 @@ def _weigh_gpus(job: ManyRuns, gpus: _Gpus) -> Hardware:
 
 
 def _examine_on_worker(job: ManyRuns, gpus: _Gpus, examine: Callable[[], _Fit]) -> _Fit:
-    gpu_memory.empty_cache()  # what this process took for its estimates
+    gpu_memory.empty_cache()  # free the GPU memory that this process used for its estimates
     try:
         runner = PoolRunner(job.placement, _gpu_share(gpus, 1.0, 1))
         with runner.active():
@@ -340,7 +371,10 @@ def _examine_on_worker(job: ManyRuns, gpus: _Gpus, examine: Callable[[], _Fit]) 
 
 
 def _gpu_share(gpus: _Gpus, share: float, most: int) -> Hardware:
-    """Return a share of a GPU with so few CPUs that no GPU is idle for lack of them. Ray counts four decimals."""
+    """Return hardware with ``share`` of a GPU per process, and so few CPUs that no GPU is idle for lack of them.
+
+    Both amounts are rounded down to four decimals, which is the precision of Ray's resources.
+    """
     amounts = share, min(1.0, gpus.cores_each * share)
     share, cpus = (max(1, math.floor(amount * 10_000)) / 10_000 for amount in amounts)
     return Hardware("cuda", share, cpus, most)
@@ -377,10 +411,10 @@ def _on_cpus(why: str) -> Hardware:
 
 
 def _with_limit(job: ManyRuns, hardware: Hardware) -> Hardware:
-    """Return the hardware with the most processes that the job may use, and say that on a cluster."""
-    place = job.placement
-    is_cluster = place.address is not None or IN_JOB in os.environ
-    if not (place.actors or hardware.share or _needs_ray(job)):
+    """Return the hardware with the job's limit on processes filled in, and report that limit if Ray is used."""
+    placement = job.placement
+    is_cluster = placement.address is not None or IN_JOB in os.environ
+    if not (placement.actors or hardware.share or _needs_ray(job)):
         if not job.may_use_cores(hardware) or not (most := job.local_processes):
             return hardware
         return replace(hardware, most=most, is_local=True)
@@ -393,16 +427,16 @@ def _with_limit(job: ManyRuns, hardware: Hardware) -> Hardware:
         unreserved_placement,
     )
 
-    placement_groups.connect(place)
-    bundles = hardware.bundles(place) * (job.seeds if place.actors else 1)
-    room = capacity.room_for(bundles)
-    # Such runs find seats for their actors without reserving any; see ``placement_groups.reserve``.
-    is_crowded = room < 1 and local_ray.started_here() and not place.gpus_per_actor
-    if place.actors and job.route != "tune" and (is_crowded or unreserved_placement.inherited_group()):
+    placement_groups.connect(placement)
+    bundles = hardware.bundles(placement) * (job.seeds if placement.actors else 1)
+    fitting = capacity.room_for(bundles)
+    # Such runs place their actors without reserving resources; see ``placement_groups.reserve``.
+    is_crowded = fitting < 1 and local_ray.started_here() and not placement.gpus_per_actor
+    if placement.actors and job.route != "tune" and (is_crowded or unreserved_placement.inherited_group()):
         return hardware
     if job.route != "tune":
-        placement_groups.require_capacity(place, bundles)
-    most = max(1, int(min(hardware.most or job.limit, room)))
+        placement_groups.require_capacity(placement, bundles)
+    most = max(1, int(min(hardware.most or job.limit, fitting)))
     if is_cluster or most > 1:
         total = {kind: most * sum(bundle.get(kind, 0) for bundle in bundles) for kind in bundles[0]}
         limit = "" if job.concurrent or most == 1 else " The field concurrent sets a lower limit."
@@ -439,7 +473,7 @@ def _is_worth_gpus(job: ManyRuns, works: list[_Work], gpus: _Gpus, width: int, s
 
 
 def _examine(kinds: list[Kind], seeds: int) -> _Fit:
-    """Try the runs on the GPU of this process."""
+    """Try each kind of stack on the GPU of this process, and return the worst fit."""
     if not has_usable_gpu():
         return _Fit(gpu_memory.why_none())
     fits = measure_each(kinds, functools.partial(_examine_kind, seeds=seeds))
@@ -447,7 +481,10 @@ def _examine(kinds: list[Kind], seeds: int) -> _Fit:
 
 
 def _examine_kind(prepared: Prepared, kind: Kind, seeds: int) -> _Fit:
-    """A process needs the memory to hold the data, and to train the whole round of each of its stacks at once."""
+    """Return why a kind of stack cannot use this GPU, or else how many of its processes fit into the GPU's memory.
+
+    A process needs memory for the data, and for training the whole cohort of each of its ``seeds`` stacks at once.
+    """
     sim = prepared.simulation
     parts = prepared.setup.module, prepared.network, prepared.setup.dataset, prepared.shards
     obstacle = (
@@ -459,9 +496,9 @@ def _examine_kind(prepared: Prepared, kind: Kind, seeds: int) -> _Fit:
         return _Fit(obstacle)
     sizes = prepared.sizes
     rows = kind.stacked * prepared.cohort
-    # Four bytes each, for the output, what its layer saves, and its gradient.
+    # An activation takes four bytes each for the output, the tensor saved for the backward pass, and the gradient.
     activations = 12 * prepared.network.activations() * max(rows * prepared.batch, MEASURED)
     kept = kind.stacked * prepared.shards.number * (sizes.kept_client + sizes.maybe_kept)
     needed = 2 * sizes.data + (sizes.frozen + rows * sizes.training_client + activations + kept) / ROOM
-    free = gpu_memory.available()[0] + gpu_memory.CONTEXT  # this process will make room
+    free = gpu_memory.available()[0] + gpu_memory.CONTEXT  # this process will free its CUDA context
     return _Fit(processes=int(free / (gpu_memory.CONTEXT + seeds * needed)))

@@ -1,4 +1,4 @@
-"""What the runs of a sweep, study or search of regimes train on."""
+"""The device, GPU share and number of processes that the runs of a sweep, study or search of regimes use."""
 
 from __future__ import annotations
 

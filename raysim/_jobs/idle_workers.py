@@ -1,4 +1,4 @@
-"""Says what to write if the searches of a job propose too few trials at once for its machine."""
+"""Advises the user on settings if a job's searches propose too few trials at once to keep its workers busy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Estimates the work of a job, and how many processes it is worth on this machine."""
+"""Estimates a job's running time, and how many worker processes fit into this machine's memory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a job on this machine. It moves to workers when they pay, and back if the user's code needs that."""
+"""Runs a job on this machine: moves to subprocesses if that is faster, and back if the user's code requires it."""
 
 from __future__ import annotations
 

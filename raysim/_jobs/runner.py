@@ -1,4 +1,4 @@
-"""Makes the calls of a job's searches: in this process one after the other, or side by side on workers.
+"""Executes the training calls of a job: sequentially in this process, or concurrently on worker processes.
 
 A search is a plain function that asks for runs and waits for their results. With workers, each search is a coroutine
 (a greenlet), and one loop resumes it when its future is done. There is one thread, so searches need no locks.
@@ -28,13 +28,13 @@ from raysim._jobs.worker_pool import Call, Pool
 
 T = TypeVar("T")
 Item = TypeVar("Item")
-LOOKAHEAD = 128  # items that ``each`` begins beyond one for each worker, to bound its memory
+LOOKAHEAD = 128  # most items that ``each`` has in progress beyond one per worker; this bounds its memory
 POLL_SECONDS = 0.1
 _CURRENT: contextvars.ContextVar[Runner | None] = contextvars.ContextVar("runner", default=None)
 
 
 class Runner:
-    """Runs everything in this process, in order.
+    """Executes all calls in this process, in order. It also defines the interface of runners with workers.
 
     Args:
         hardware: what the runs train on.
@@ -46,12 +46,13 @@ class Runner:
         self.hardware = hardware
 
     def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
-        """Return the result of a function that trains. It may be pickled, and is repeated if its process is lost.
+        """Call a training function and return its result. It may be pickled, and is retried if its process dies.
 
         Args:
             function: takes no arguments.
-            affinity: equal for calls that share their data. None for trials, which go first since others wait for them.
-            name: for messages.
+            affinity: a key that is equal for calls with the same data, so that they go to the same worker. It is None
+                for trials, which have priority because other work waits for their results.
+            name: how messages refer to the call.
 
         Raises:
             KeyboardInterrupt: the job was stopped.
@@ -59,25 +60,25 @@ class Runner:
         return call_and_collect(function)
 
     def each(self, search: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
-        """Return ``search(item)`` for each item. They begin in order, and their calls may overlap.
+        """Return ``search(item)`` for each item. The items start in order, and their calls may overlap.
 
         An error in one of them stops the job.
         """
         return [search(item) for item in items]
 
     def wait_for(self, event: threading.Event) -> None:
-        """Wait for an event that an earlier search sets."""
+        """Wait for an event that an earlier search sets. Without workers, that search has already ended."""
 
     def count_free_workers(self) -> int:
         """Return how many further calls could begin on workers at once."""
         return 0
 
     def release(self) -> None:
-        """Give back all resources, until the next call."""
+        """Release all workers and their resources. The next call acquires them again."""
 
     @contextlib.contextmanager
     def active(self) -> Iterator[None]:
-        """Be the ``current_runner`` within the context, and release all resources at its end."""
+        """Make this the ``current_runner`` within the context, and release all resources on exit."""
         token = _CURRENT.set(self)
         try:
             yield
@@ -87,13 +88,13 @@ class Runner:
 
 
 def current_runner() -> Runner:
-    """Return the runner of the job that this code works for; outside a job, one for this process."""
+    """Return the runner of the current job; outside a job, a runner that executes calls in this process."""
     return _CURRENT.get() or Runner()
 
 
 @dataclass(eq=False)
 class _Batch:
-    """A call of ``each``, whose remaining items further coroutines can take at any time."""
+    """The state of one call of ``each``. More coroutines can join at any time and take its remaining items."""
 
     search: Callable[[Any], Any]
     left: deque[tuple[int, Any]]
@@ -121,7 +122,10 @@ _POSITION: contextvars.ContextVar[tuple[tuple[_Batch, int], ...]] = contextvars.
 
 
 class PoolRunner(Runner):
-    """Runs calls on workers of Ray or of this machine, which start with the first; arguments as for ``RayPool``."""
+    """Executes calls on a pool of Ray actors or local subprocesses, which is started by the first call.
+
+    The arguments are those of ``RayPool``.
+    """
 
     has_workers = True
 
@@ -153,7 +157,7 @@ class PoolRunner(Runner):
         if not (self._pool or self._is_stopping):
             try:
                 self._pool = self._create_pool()
-            except Exception as error:  # a search would take it for the failure of one run
+            except Exception as error:  # a search would mistake it for the failure of one run
                 self._stop(error)
             else:
                 self._held.callback(self._pool.close)
@@ -169,7 +173,7 @@ class PoolRunner(Runner):
             self._pool.stop()
 
     def _await(self, future: Future[T]) -> T:
-        """A coroutine yields to the loop; the job itself runs the loop."""
+        """Return a future's result. A coroutine yields until it is done; the main greenlet runs the event loop."""
         settings = warnings.filters, warnings.showwarning  # these are global, but each search has its own
         current = greenlet.getcurrent()
         if current is not self._loop:
@@ -181,7 +185,7 @@ class PoolRunner(Runner):
                 warnings.filters, warnings.showwarning = settings
                 if not future.done():
                     self._pool.advance(0.0 if self._prepared else POLL_SECONDS)
-            except BaseException as error:  # the pool has given up, or Ctrl-C was pressed again
+            except BaseException as error:  # the pool has failed, or Ctrl-C was pressed again
                 if self._error:
                     raise
                 self._stop(error)
@@ -190,7 +194,11 @@ class PoolRunner(Runner):
         return future.result(0)
 
     def _resume_searches(self, pool: Pool[Any]) -> None:
-        """Searches come before the pool, so that a free worker gets the next trial rather than a run that can wait."""
+        """Resume the coroutines that can continue, for at most about ``POLL_SECONDS``.
+
+        This happens before the pool hands out calls, so that a free worker gets the next trial rather than a run that
+        can wait.
+        """
         until = pool.now() + POLL_SECONDS
         while pool.now() < until:
             for event in [each for each in self._awaited if each.is_set() or self._is_stopping]:
@@ -215,7 +223,11 @@ class PoolRunner(Runner):
         self._await_turn()
 
     def _await_turn(self) -> None:
-        """Back in this process, go on in the order of ``Runner``, which the user's variables may show."""
+        """If the job has no workers, wait until all earlier items have ended; raise ``JobStopped`` if it is stopping.
+
+        A job that has fallen back to this process must keep the sequential order of ``Runner``, because the user's
+        variables may depend on that order.
+        """
         for batch, position in () if self.has_workers else _POSITION.get():
             while earlier := [each for each in batch.running if each < position]:
                 self._await(batch.running[max(earlier)])
@@ -236,7 +248,7 @@ class PoolRunner(Runner):
                 self._await(batch.end)
         finally:
             self._batches.remove(batch)
-        if batch.errors:  # the others were stopped because of the first real one
+        if batch.errors:  # raise the first real error; the interrupts of other items only follow from it
             raise min(batch.errors, key=lambda error: isinstance(error, KeyboardInterrupt))
         return [batch.results[position] for position in range(batch.size)]
 
@@ -254,7 +266,7 @@ class PoolRunner(Runner):
             self._prepared.append(coroutine)
 
     def _before_item(self) -> None:
-        """Here no run is in progress in this process, so a job can change where it trains."""
+        """Hook before each item. No run is in progress in this process, so a subclass can move the job to workers."""
 
     def _work_on(self, batch: _Batch) -> None:
         while batch.left and not batch.errors:
@@ -276,7 +288,7 @@ class PoolRunner(Runner):
                 batch.end.set_result(None)
 
     def release(self) -> None:
-        """See ``Runner``. Raises the error with which the pool has given up, or KeyboardInterrupt after a signal."""
+        """See ``Runner``. Raises the error that made the pool fail, or KeyboardInterrupt after a signal."""
         self._pool = None
         self._held.close()
         if self._error or (self._is_stopping and sys.exc_info()[0] in (None, JobStopped)):

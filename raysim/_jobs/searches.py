@@ -1,4 +1,4 @@
-"""Runs a job of many runs. Sweeps, studies, regimes and papers all come here."""
+"""The entry point of sweeps, studies, regimes and papers: chooses their hardware and runs their searches."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from raysim._jobs.local_runner import LocalRunner
 from raysim._jobs.runner import PoolRunner, Runner
 
 CHECKED = 32
-"""The stacks of each search in which the user's parts are looked for."""
+"""How many stacks (vectorised batches of runs) of each search have their user-defined components checked."""
 
 
 @dataclass(frozen=True)
@@ -26,10 +26,10 @@ class Search:
     """A part of a job that proposes runs and stores their results, such as one method of a study.
 
     Args:
-        work: what is known of its runs beforehand.
-        run: makes them, through the runner.
-        is_alone: no other search may run beside it, as with Ray Tune's loop.
-        width: that of its stages, if it has further ones.
+        work: its workload, as far as it is known before it starts.
+        run: the function that executes its runs through the given runner.
+        is_alone: True if no other search may run concurrently, as with Ray Tune's loop.
+        width: how many runs it proposes at once in a stage; None if it has no further stages.
     """
 
     work: ManyRuns
@@ -39,12 +39,12 @@ class Search:
 
 
 def run_searches(searches: Iterable[Search], on_start: Callable[[], None] | None = None) -> None:
-    """Run searches to their end. Those with the same placement share their hardware, and go on side by side.
+    """Run searches to their end. Those with the same placement share their hardware, and run concurrently.
 
-    ``on_start`` is called once it is clear that the hardware has room for them.
+    ``on_start`` is called once it is clear that the hardware has the capacity for them.
 
     Raises:
-        ConfigError: the cluster has no room for them.
+        ConfigError: the cluster lacks the capacity for them.
         KeyboardInterrupt: on Ctrl-C or SIGTERM, after the runs in progress have written checkpoints.
     """
     groups: dict[Placement, list[Search]] = {}
@@ -58,7 +58,7 @@ def run_searches(searches: Iterable[Search], on_start: Callable[[], None] | None
         )
     works = [ManyRuns.of_all([search.work for search in group]) for group in groups.values()]
     with like_ctrl_c(), borrow_ray(works):
-        chosen = [choose_hardware(work) for work in works]  # any refusal comes before the first run
+        chosen = [choose_hardware(work) for work in works]  # any error is raised before the first run
         if on_start:
             on_start()
         warn_of_broken_invariants(stack[0] for stack in itertools.chain(*due) if stack)

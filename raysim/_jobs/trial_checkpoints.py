@@ -1,4 +1,4 @@
-"""Checkpoints of runs that have no folder of their own, such as trials. They lie on the driver's node."""
+"""Checkpoints of runs that have no folder of their own, such as trials. They are stored on the driver's node."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ from raysim._experiment.storage.manifest import CheckpointError, Damaged, parse_
 from raysim._report.events import STOP, Event, RoundDone, Warned
 
 FOLDER = ".checkpoints"
-"""In the folder of a sweep or a search of regimes, while it has unfinished runs."""
+"""The subfolder for checkpoints, which a sweep or a search of regimes has while some of its runs are unfinished."""
 FACTS = "trial.json"
 STATE = "state"
 
 
 class Resumable(Protocol):
-    """Runs that can pause after any round."""
+    """One run, or a vectorised batch of runs, that can be paused, saved and restored after any round."""
 
     @property
     def round(self) -> int:
-        """The rounds so far."""
+        """The number of completed rounds."""
         ...
 
     def advance(self, pauses: Callable[[], bool]) -> bool:
-        """Train until the end, or until ``pauses()`` after a round; return whether all runs have ended."""
+        """Train to the end, or until ``pauses()`` is true after a round; return whether all runs have ended."""
         ...
 
     def save(self, root: Path) -> None:
@@ -55,7 +55,7 @@ class Resumable(Protocol):
 
 
 def checkpoint_folder(root: Path | None, identity: str) -> Path | None:
-    """Return the folder in ``root`` for the runs with this identity. Their checkpoint is its entry ``STATE``."""
+    """Return the folder below ``root`` for the runs with this identity. The checkpoint is its subfolder ``STATE``."""
     return root and root / FOLDER / hashlib.sha256(identity.encode()).hexdigest()[:24]
 
 
@@ -66,12 +66,12 @@ def remove_checkpoints(root: Path) -> None:
 
 @torch_defaults()
 def train_to_end(work: Resumable, simulation: Simulation, folder: Path | None) -> None:
-    """Train from the checkpoint in a folder, if there is one; write others there, and one on Ctrl-C.
+    """Train to the end, resuming from the folder's checkpoint if it has one. Save periodically, and on Ctrl-C.
 
     Args:
-        work: the runs.
-        simulation: one of them, for its ``threads`` and ``checkpoint_seconds``.
-        folder: on the driver's node; None for no checkpoints.
+        work: the runs to train.
+        simulation: the experiment of one of these runs, for its ``threads`` and ``checkpoint_seconds``.
+        folder: the checkpoint folder on the driver's node; None for no checkpoints.
 
     Raises:
         KeyboardInterrupt: the job was stopped.
@@ -100,7 +100,7 @@ def _load(work: Resumable, source: Path) -> None:
         except (
             CheckpointError,
             FileNotFoundError,
-        ):  # an upload was cut short; round 0 gives the same results
+        ):  # an upload was cut short; restarting from round 0 gives the same results
             work.close()
 
 
@@ -119,12 +119,12 @@ def _save(work: Resumable, target: Path) -> None:
         OSError,
         ConfigError,
         CheckpointError,
-    ) as error:  # a full disk, or a rule's state that no file holds
+    ) as error:  # a full disk, or a rule's state that cannot be serialised
         warnings.warn(f"A trial has no checkpoint: {reason(error)}.", InfrastructureWarning, stacklevel=2)
 
 
 def read_facts(root: Path, **kinds: type) -> dict[str, Any]:
-    """Read the metadata that a trial wrote beside its checkpoints, which must have entries of these types.
+    """Read the metadata that a trial wrote beside its checkpoints. ``kinds`` gives the type of each required key.
 
     Raises:
         CheckpointError: the file is damaged.
@@ -139,12 +139,13 @@ def read_facts(root: Path, **kinds: type) -> dict[str, Any]:
 
 
 class SingleRun:
-    """One experiment as a ``Resumable``, with the numbers of ``Simulation.run``.
+    """One experiment as a ``Resumable``. Its results are identical to those of ``Simulation.run``.
 
     Args:
         simulation: the experiment.
         watch: called with each event.
-        undoes_rows: False if no evaluation reads what clients keep, which then needs no copy near a budget.
+        undoes_rows: whether per-client state is rolled back after a round that exceeds a budget. False saves copying
+            that state, and is correct if no evaluation reads it.
     """
 
     def __init__(self, simulation: Simulation, watch: Watch, undoes_rows: bool = True) -> None:
@@ -158,7 +159,7 @@ class SingleRun:
 
     def _on_event(self, event: Event) -> object:
         self._watch(event)
-        if isinstance(event, Warned):  # raised here, the run would catch it again
+        if isinstance(event, Warned):  # issued later, because the run would catch the warning again here
             self._warnings.append(event.record)
         return STOP if isinstance(event, RoundDone) and self._pauses() else None
 
@@ -169,7 +170,7 @@ class SingleRun:
 
     @property
     def round(self) -> int:
-        """The rounds so far."""
+        """The number of completed rounds."""
         return self._run.server.round
 
     @property

@@ -1,4 +1,4 @@
-"""A job's queue of calls, with its retries and its stop. It is the same for all kinds of process."""
+"""The base of the Ray and local worker pools: queues calls, retries them after crashes, and stops gracefully."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from raysim._jobs.event_reporting import notify
 from raysim._report.units import duration
 
 GRACE = 25.0  # seconds in which calls may reach a checkpoint after a signal. Slurm usually kills after 30
-SILENCE = 300.0  # seconds without a round after which a run is named, unless the job's rounds are that slow
+SILENCE = 300.0  # seconds without a round after which a run is reported as stalled; more if rounds are slow
 
 
 @dataclass(eq=False)
 class Call:
-    """The arguments of ``Runner.call``, and what has become of it."""
+    """A submitted call: the arguments of ``Runner.call``, the future of its reply, and its failures so far."""
 
     function: Callable[[], Any]
     affinity: Hashable
@@ -38,7 +38,10 @@ class Call:
 
 
 class Process(ABC):
-    """The place of one worker. ``node`` is "" while it waits for one, and ``name`` until the worker is ready."""
+    """A slot of the pool for one worker process, which outlives restarts of that process.
+
+    ``node`` is "" while the slot waits for a node, and ``name`` is "" until the worker has started.
+    """
 
     node = ""
     name = ""
@@ -51,12 +54,12 @@ class Process(ABC):
 
     @property
     def is_free(self) -> bool:
-        """True if it can take a call."""
+        """True if the worker has started, is idle, and is not being shut down."""
         return bool(self.name) and not (self.call or self.is_leaving)
 
     @abstractmethod
     def send(self, function: Callable[[], Any], at_once: int) -> None:
-        """Begin a call, as one of so many that run side by side."""
+        """Start a call on the worker. ``at_once`` is the number of calls that run concurrently in the pool."""
 
     @abstractmethod
     def stop(self) -> None:
@@ -71,9 +74,12 @@ P = TypeVar("P", bound=Process)
 
 
 class Pool(ABC, Generic[P]):
-    """Gives calls to at most ``max_workers`` processes, which start when they are needed. Only ``advance`` acts."""
+    """Distributes calls over at most ``max_workers`` processes, which are started on demand.
 
-    idle_seconds = math.inf  # after which a process without work ends
+    There is no background thread: calls are handed out and replies are read only within ``advance``.
+    """
+
+    idle_seconds = math.inf  # seconds after which an idle process is ended
 
     def __init__(self, max_workers: int) -> None:
         self._max_workers = max_workers
@@ -94,7 +100,7 @@ class Pool(ABC, Generic[P]):
 
     @abstractmethod
     def _listen(self, seconds: float) -> None:
-        """Wait at most so long for news of the processes, and pass it to the methods that begin with ``_on``."""
+        """Wait up to ``seconds`` for messages and deaths of processes; pass them to ``_on_message`` or ``_on_loss``."""
 
     def _live_nodes(self) -> Collection[str]:
         return {process.node for process in self._processes}
@@ -114,7 +120,7 @@ class Pool(ABC, Generic[P]):
         return max(0, self._limit - len(self._unanswered))
 
     def stop(self) -> None:
-        """Begin no more calls, and give those in progress ``GRACE`` for a checkpoint. A signal handler may call it."""
+        """Start no more calls, and give running ones ``GRACE`` seconds for a checkpoint. Safe in a signal handler."""
         self._deadline = min(self._deadline, self.now() + GRACE)
 
     def close(self) -> None:
@@ -124,7 +130,7 @@ class Pool(ABC, Generic[P]):
             self._resolve(call, Reply(error=JobStopped()))
 
     def advance(self, seconds: float) -> None:
-        """Hand out calls, and wait at most so long for answers."""
+        """Hand out queued calls, and wait up to ``seconds`` for replies."""
         if self._deadline == math.inf:
             self._resize()
             self._dispatch()
@@ -164,7 +170,7 @@ class Pool(ABC, Generic[P]):
                 call = self._take_call(process)
                 try:
                     process.send(call.function, min(self._limit, len(self._unanswered)))
-                except Exception as error:  # it cannot be pickled
+                except Exception as error:  # the function cannot be pickled
                     self._resolve(call, Reply(error=error))
                     continue
                 process.call = call
@@ -173,7 +179,11 @@ class Pool(ABC, Generic[P]):
                 process.is_silent = False
 
     def _take_call(self, process: P) -> Call:
-        """Calls without affinity go first, then those whose data this process has, then those that fewest have."""
+        """Remove the next call for a process from the queues, and return it.
+
+        Calls without affinity go first, then those whose data this process has loaded, then those whose data the
+        fewest processes have loaded.
+        """
         affinity = None if None in self._queues else process.affinity
         if affinity not in self._queues:
             holders = Counter(each.affinity for each in self._processes)
@@ -209,7 +219,11 @@ class Pool(ABC, Generic[P]):
                 )
 
     def _on_message(self, process: P, message: str | bool | Reply | Callable[[], object]) -> None:
-        """A worker sends its name when it is ready, then whether it has ended a round, its output, and answers."""
+        """Handle a message from a worker.
+
+        A string is the worker's name, sent when it has started. A bool is a heartbeat, which is True if a round has
+        ended. A callable replays the worker's output in this process. A ``Reply`` is the result of its call.
+        """
         call = process.call
         if callable(message):
             message()
@@ -252,7 +266,10 @@ class Pool(ABC, Generic[P]):
         process.restart()
 
     def _shrink(self, process: P, call: Call | None) -> None:
-        """The step doubles with each kill of one call, so that a run which needs the whole machine soon has it."""
+        """Lower the limit on processes after one was killed for lack of memory, and queue its call again.
+
+        The reduction doubles with each kill of the same call, so that a run which needs the whole machine soon has it.
+        """
         placed = sum(bool(each.node) for each in self._processes)
         step = 2**call.memory_kills if call else 1
         self._limit = max(1, min(self._limit, placed - step))

@@ -1,4 +1,4 @@
-"""``raysim.check``: tries the invariants of raysim's own parts on an experiment with the user's."""
+"""``raysim.check``: tests the invariants of raysim's components on an experiment with user-defined ones."""
 
 from __future__ import annotations
 

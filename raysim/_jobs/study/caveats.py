@@ -1,4 +1,4 @@
-"""Sentences on what a study's runs depend on, where raysim could not plan it away."""
+"""Caveats for a study's report: differences between its runs that may bias the comparison."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The experiments that a study compares: each variant with each seed, written for the length that it will have."""
+"""The experiments that a study compares: each variant with each seed, with schedules fitted to the run's length."""
 
 from __future__ import annotations
 

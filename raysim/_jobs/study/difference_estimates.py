@@ -1,4 +1,4 @@
-"""How far one variant is behind another, with an error that covers the seeds and the luck of tuning.
+"""Estimates how far one variant is behind another, with a standard error that covers seed and tuning variance.
 
 Paper: Satterthwaite, An approximate distribution of estimates of variance components, 1946,
 https://www.jstor.org/stable/3002019

@@ -1,4 +1,4 @@
-"""Each variant's paired difference to a baseline, with the answer of its test, as numbers and as a table."""
+"""Each variant's paired difference to a baseline, with the outcome of its test, as numbers and as a table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What depends on the length of a run, and the same experiment written for another length.
+"""Finds the schedules and privacy noise that depend on a run's length, and adapts them to another length.
 
 Noise that a privacy budget sets depends on it, and so does a schedule that is to end with the run. ``pilot_runs.py``
 finds the length that a budget allows.

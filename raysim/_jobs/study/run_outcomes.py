@@ -1,4 +1,4 @@
-"""Reads from a study's runs what its tests need: each run's result, whether it failed, and the steps of counts."""
+"""Reads what the significance tests need from a study's runs: results, failures and the resolution of metrics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A study's verdict and its rule, in sentences."""
+"""Puts into sentences which variant of a study has won, and by which statistical procedure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rules that give the loss, beside plain PyTorch loops, on a small CNN and one thread: ``raysim bench losses``.
+"""Times rules that define the client loss against plain PyTorch, on a CNN and one thread: ``raysim bench losses``.
 
 The loops reuse their modules, slice batches from tensors, and run frozen models without gradients. Both sides take the
 same batches, so their models are compared too. A loop has a process of its own, and takes turns with raysim.

@@ -1,4 +1,4 @@
-"""Networks that people bring, as they are written in tutorials and papers, each with data of its kind."""
+"""Typical networks from tutorials and papers, each with data of a matching shape."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two timings in turn, so that both meet the same machine: raysim and the hand-written loop, or two workloads.
+"""Alternates two timings, so that both see the same machine load: raysim and the PyTorch loop, or two workloads.
 
 The loop has a process of its own, since raysim changes how its process allocates memory.
 """

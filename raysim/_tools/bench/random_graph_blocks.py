@@ -1,4 +1,4 @@
-"""Blocks that make a drawn network a graph. Each takes vectors or images, and returns the shape that it takes."""
+"""Blocks that turn a random network into a non-sequential graph. Each preserves the shape of its input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All measurements, one after the other, and their tables. All but the drawn networks have a process each."""
+"""Runs all measurements in turn and formats their tables. All but the random networks get a process each."""
 
 from __future__ import annotations
 

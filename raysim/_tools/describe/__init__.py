@@ -1,9 +1,9 @@
 """``raysim describe``, and the reference in ``docs/reference``, both read from the code.
 
-``component_catalogue.py`` has the parts and their fields, ``docstrings.py`` reads docstrings, and ``terminal.py``
+``component_catalogue.py`` has the components and their fields, ``docstrings.py`` reads docstrings, and ``terminal.py``
 prints them. ``reference_pages.py`` says what each page of the reference has; it is written with ``markdown.py``, from
-the same parts and docstrings, from ``members.py`` for functions and classes, and from ``commands.py``. Columns are in
-``_report/columns.py``.
+the same components and docstrings, from ``members.py`` for functions and classes, and from ``commands.py``.
+``schema.py`` writes the JSON Schema of experiment files. Columns are in ``_report/columns.py``.
 """
 
 from raysim import old_names

@@ -1,4 +1,4 @@
-"""Plays the expected stages of a job through its scheduler, on a virtual clock."""
+"""Predicts a job's duration by replaying its expected stages through its scheduler, on a virtual clock."""
 
 from __future__ import annotations
 

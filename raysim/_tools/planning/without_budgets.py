@@ -1,4 +1,4 @@
-"""Experiments that no budget ends, for trials whose rounds are not those of the real run."""
+"""Removes stop rules and privacy budgets from an experiment, so that they cannot end a timing or dry run."""
 
 from __future__ import annotations
 

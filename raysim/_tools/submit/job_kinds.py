@@ -1,4 +1,4 @@
-"""The kinds of work that a job does, and how their folders and files are recognised."""
+"""The types of submitted jobs, and how each is recognised from its YAML file or its folder."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ job_routes.py      the reports of studies, sweeps and regimes, which assets/job.
 figure_routes.py   figures and tables, drawn by figure_calls.py in another process
 queue/             runs that are started from the page
 cluster_routes.py  jobs and nodes of a Ray cluster, through ray_dashboard.py and cluster_calls.py
-helper_process.py  such a process
+helper_process.py  the subprocess in which figures are drawn and cluster calls are made
 root_paths.py      paths from browsers, which must stay below the served folder
 report_file.py     the page as one file
 assets/            the page: JavaScript modules without a build step, served as written

@@ -1,4 +1,4 @@
-"""Studies that earlier releases began. Those up to 0.6 ran every variant as it was written, and it goes on so."""
+"""Resumes studies that earlier releases began. Up to 0.6 variants ran as written, so those studies still do."""
 
 from __future__ import annotations
 
