@@ -1,4 +1,4 @@
-"""What a call of a job knows of its surroundings, whether it runs in the job's own process or on a worker."""
+"""The context of a job's task, in the job's process or on a worker: stop signals, results and errors."""
 
 from __future__ import annotations
 

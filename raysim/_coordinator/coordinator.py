@@ -1,7 +1,8 @@
 """The coordinator runs an experiment round by round.
 
-Everything it decides is a function of the experiment, so that a run gives the same bits wherever it runs and however
-often it is interrupted. ``run_driver.py`` prepares its inputs.
+Everything it decides is a function of the experiment, so that a run is bit-identical wherever it runs and however
+often it is interrupted. ``run_driver.py`` prepares its inputs. The clients' "rows" are the state that they keep between
+rounds, one tensor row per client. ``Coordinator.rows`` are rows of the metrics table.
 """
 
 from __future__ import annotations
@@ -63,10 +64,10 @@ from raysim._report.events import Ended, Evaluated, Event, Listener, Resumed, Ro
 if TYPE_CHECKING:
     from pandas import DataFrame
 
-RETRIES = 3  # losing more workers in a row points to a persistent fault
+RETRIES = 3  # losing more workers in a row points to a persistent problem
 
 Verdict = Literal["counted", "over budget", "diverged"]
-"""What becomes of a round. After the last two, the run ends with the server from before it."""
+"""The verdict on a round. If it is over budget or has diverged, the run ends with the server from before it."""
 
 
 class Coordinator:
@@ -112,10 +113,12 @@ class Coordinator:
         self.measured: dict[str, float] = {}  # what clients reported in the last round
         self.ending = Ending(prepared.simulation)
         self.keeps_rows = False  # whether clients keep rows, which are lost with their workers
-        self.undoes_rows = True  # after a round beyond a budget; False if nothing reads them any more
+        self.undoes_rows = (
+            True  # restore client state after a round over budget; False if nothing reads it again
+        )
         self._has_trained = False  # in the current round
-        self._repeats = 0  # of the current round, after lost workers
-        self._rollbacks = 0  # to the last checkpoint
+        self._repeats = 0  # retries of the current round after lost workers
+        self._rollbacks = 0  # returns to the last checkpoint since it was written
         self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
         self._own_code = global_generators.has_own_code(prepared.simulation)
         self._rule = with_layers(prepared.simulation.rule, prepared.layout.shared_parameters)
@@ -132,7 +135,7 @@ class Coordinator:
             listener.on_event(event, self)
 
     def _seed_generators(self, round: int, purpose: str) -> contextlib.AbstractContextManager[None]:
-        """Return a context in which the user's own parts draw the same numbers whenever this round is run."""
+        """Return a context that seeds the global generators, so that user code draws alike if a round is repeated."""
         if not self._own_code:
             return contextlib.nullcontext()
         return global_generators.seeded(self.simulation.seed, round, "server", purpose)
@@ -180,6 +183,7 @@ class Coordinator:
             return self._end("finished" if over else "stopped", self.server.round)
 
     def _end(self, status: str, round: int) -> Outcome:
+        """Announce the end of the run to the listeners, and return its outcome."""
         reason = self.ending.reason if status == "finished" else ""
         self.tell(Ended(status, round, reason))
         prepared = self.prepared
@@ -228,7 +232,7 @@ class Coordinator:
         return None
 
     def _run_round(self, backup: Path | None) -> Outcome | None:
-        """One round, from the choice of its clients to its checkpoint."""
+        """Run one round, from the choice of its clients to its checkpoint; return the outcome if the run diverged."""
         with self.log.warnings_added():
             # 1. Choose the cohort.
             begin = time.perf_counter()
@@ -295,6 +299,7 @@ class Coordinator:
         return Server(after.x_or_deferred, server.round + 1, after.state, after.statistics)
 
     def _run_rule(self, clients: Clients | Arrivals, server: Server) -> Server:
+        """Call the aggregation rule's ``round`` with these clients, and return the validated new server."""
         begun = Server(server.x_or_deferred, server.round, server.state, self.prepared.statistics)
         given = begun
         if self.prepared.channel.own_rule:
@@ -319,7 +324,9 @@ class Coordinator:
         if not probes:
             return {}
         server = dataclasses.replace(before_evaluation(self.server), statistics=self.prepared.statistics)
-        if isinstance(clients, Arrivals):  # the few that arrived are the fast ones, and cannot be asked again
+        if isinstance(
+            clients, Arrivals
+        ):  # the arrivals are biased to fast clients, and cannot be asked again
             clients = self.rounds.clients(self.prepared.plan(clients.round), server, recording=False)
         with self._seed_generators(clients.round, f"probes {after}"):
             return measure(probes, clients, self.simulation.rule, server)
@@ -337,7 +344,7 @@ class Coordinator:
         self.tally = tally
         if not after.finite or not all(math.isfinite(value) for value in measured.values()):
             return "diverged"
-        if self.record.needs_checkpoint(after):  # now, rather than after the last round
+        if self.record.needs_checkpoint(after):  # reject unstorable state now, not after the last round
             for entries in (after.state.rule, *after.state.uplink.values()):
                 require_storable(entries)
         self.server = after
@@ -391,16 +398,16 @@ class Coordinator:
         self.record_metrics(numbers, clients)
 
     def complete_layers(self) -> None:
-        """Give the global model values for the layers that clients keep."""
+        """Give the global model values for the personal layers, which stay on the clients and are not aggregated."""
         if self._guarantee.hides_clients:
             self.server = self._guarantee.with_initial_layers(self.server)
         else:
             self.server = self.evaluator.with_layers(self.server)
 
     def _ends(self, numbers: Mapping[str, float]) -> bool:
-        """Return whether the run may end with an evaluation that gives these numbers.
+        """Return whether the run may end with an evaluation that gives these metrics.
 
-        That a budget ends it shows only in the next round, when this row has been written.
+        The answer errs towards True: an exceeded budget shows only in the next round, after this row is written.
         """
         totals = self._totals()
         last = self.server.round == self.simulation.rounds
@@ -437,7 +444,7 @@ class Coordinator:
         return {"round": server.round, **self._server_totals(server), **tally.row()}
 
     def _server_totals(self, server: Server | None = None) -> dict[str, float]:
-        """Return the totals that the server's state holds: simulated time, and bits above the groups."""
+        """Return the totals in the server's state: simulated time, and bits between group servers and the top one."""
         prepared = self.prepared
         state = (server or self.server).state
         times = times_of(state, prepared.times) if prepared.times else {}
@@ -450,7 +457,7 @@ class Coordinator:
                 self.tell(Saved(self.server.round, timed))
             self._rollbacks = 0
 
-    # ---- going back ------------------------------------------------------------------------------------------
+    # ---- recovery --------------------------------------------------------------------------------------------
 
     def restore(self) -> None:
         """Return to the last checkpoint, or to the start if there is none."""
@@ -482,7 +489,7 @@ class Coordinator:
             self.record.update_experiment(self)
 
     def _repeat(self, error: HostLost) -> None:
-        """Repeat a round that lost a worker, from the last checkpoint if clients' rows were lost with it."""
+        """Prepare to repeat a round that lost a worker; restore the last checkpoint if client state was lost too."""
         self._repeats += 1
         if self._repeats > RETRIES or isinstance(error, NoHosts):
             if self.server.round and not self.keeps_rows and not self.worker_group.keeps_rows:
@@ -501,7 +508,7 @@ class Coordinator:
         self.restore()
 
     def _undo_rows(self, backup: Path | None) -> None:
-        """Restore the clients' rows from before the last round.
+        """Restore the per-client state from before the last round, which exceeded a budget.
 
         Args:
             backup: a folder with a copy; None if the round cost far more than any before, so that none was made.
@@ -518,11 +525,12 @@ class Coordinator:
 
 
 def _with_layers(layout: Layout, optimizer: Optimizer, x_P: Tensor) -> Optimizer:
-    """Return a server's optimiser that knows the model's layers, also if the rule has made it within a round."""
+    """Return the server optimiser bound to the model's layers, even if the rule created it within a round."""
     return with_layers(optimizer, layout.shared_parameters) if x_P.shape == (layout.P,) else optimizer
 
 
 def _rounds_for(prepared: Prepared, worker_group: RunWorkerGroup) -> Rounds:
+    """Return the round scheduler for an experiment: asynchronous, untimed, on a changing ring, or timed."""
     if not prepared.simulation.rule.waits:
         return AsynchronousRounds(prepared, worker_group)
     if prepared.times is None:

@@ -1,4 +1,4 @@
-"""The user's process: starts and resumes runs, passes their events to listeners, and makes their results.
+"""Starts and resumes runs from the user's process, passes their events to listeners, and builds their results.
 
 The run itself is ``drive_run``, called here or, through ``run_on_ray.py``, in a coordinator actor.
 """
@@ -93,30 +93,30 @@ def drive(
     """
     component_copies.undo_last_run(own_objects(simulation))  # before its record is written
     simulation = with_absolute_paths(simulation)
-    with _new_folder(simulation, folder) as place:
-        listeners = _listeners(simulation, place, progress, watch, on_event, group)
-        return _run(simulation, place, False, on_ray, listeners, draws=group is None)
+    with _new_folder(simulation, folder) as path:
+        listeners = _listeners(simulation, path, progress, watch, on_event, group)
+        return _run(simulation, path, False, on_ray, listeners, draws=group is None)
 
 
 @contextlib.contextmanager
 def _new_folder(simulation: Simulation, folder: str | Path | None) -> Iterator[Path | str | None]:
-    """Write the experiment into the folder of a new run, and take it out again if the run fails to start."""
+    """Create a new run's folder with its experiment.yaml and yield its path; clean up if the run fails to start."""
     if folder is None:
         yield None
         return
     text = provenance.experiment_text(simulation)
-    place = writer.fresh(simulation.name) if folder == "auto" else file_io.as_place(folder)
-    created = folder == "auto" or (isinstance(place, Path) and not os.path.lexists(place))
-    wrote = writer.begin(place, text)
+    path = writer.fresh(simulation.name) if folder == "auto" else file_io.as_place(folder)
+    created = folder == "auto" or (isinstance(path, Path) and not os.path.lexists(path))
+    wrote = writer.begin(path, text)
     try:
-        yield place
+        yield path
     except BaseException:
-        if isinstance(place, Path):
-            if not folder_lock.has_had_owner(place):  # otherwise the run's process has cleaned up
-                folder_lock.withdraw(place, experiment=wrote)
+        if isinstance(path, Path):
+            if not folder_lock.has_had_owner(path):  # otherwise the run's process has cleaned up
+                folder_lock.withdraw(path, experiment=wrote)
             if created:
                 with contextlib.suppress(OSError):  # the folder is not empty
-                    place.rmdir()
+                    path.rmdir()
         raise
 
 
@@ -157,32 +157,32 @@ def resume(
             another network; or the storage denies access.
         CheckpointError: the run is too damaged to continue.
     """
-    place = file_io.as_place(folder)
-    status = reading.read_status_or_start(place)
-    if file_io.content(place, "run.json") is None:
-        folder_lock.require_begun(place)
+    path = file_io.as_place(folder)
+    status = reading.read_status_or_start(path)
+    if file_io.content(path, "run.json") is None:
+        folder_lock.require_begun(path)
     if overrides:
         if simulation is not None:
             raise ConfigError(
                 "Give either overrides or a Simulation, not both. Change the Simulation directly."
             )
-        recorded = experiment_comparison.experiment(place, None)
+        recorded = experiment_comparison.experiment(path, None)
         simulation = recorded.from_yaml(provenance.experiment_text(recorded), list(overrides))
-    _require_unfinished(place, status, simulation)
+    _require_unfinished(path, status, simulation)
     wanted = experiment_comparison.experiment(
-        place, None if simulation is None else with_absolute_paths(simulation)
+        path, None if simulation is None else with_absolute_paths(simulation)
     )
-    if file_io.is_url(place):
-        file_io.Storage(str(place)).check()
+    if file_io.is_url(path):
+        file_io.Storage(str(path)).check()
     try:
-        listeners = _listeners(wanted, place, progress, watch, on_event, group)
-        return _run(wanted, place, True, on_ray, listeners, draws=group is None)
+        listeners = _listeners(wanted, path, progress, watch, on_event, group)
+        return _run(wanted, path, True, on_ray, listeners, draws=group is None)
     except DataError as error:
         if (simulation is not None and not overrides) or all(map(is_there, paths(wanted.data))):
             raise
         raise DataError(
             f"{error} If the data have moved, or the run began on another machine, write their new path into "
-            f"{place}/experiment.yaml, or give it as an override."
+            f"{path}/experiment.yaml, or give it as an override."
         ) from None
 
 
@@ -192,20 +192,20 @@ def run_or_resume(simulation: Simulation, folder: str | Path, *, progress: bool 
     Raises:
         ConfigError: the folder holds another experiment.
     """
-    place = file_io.as_place(folder)
-    if file_io.content(place, "run.json") is None:
-        return drive(simulation, place, progress=progress)
-    status = reading.read_status(place)
+    path = file_io.as_place(folder)
+    if file_io.content(path, "run.json") is None:
+        return drive(simulation, path, progress=progress)
+    status = reading.read_status(path)
     complete = status["status"] == "finished" and simulation.rounds <= status["round"]
     if complete or status["status"] == "diverged":
-        simulation = experiment_comparison.experiment(place, with_absolute_paths(simulation))
-        resuming.require_same_files(place, simulation)
+        simulation = experiment_comparison.experiment(path, with_absolute_paths(simulation))
+        resuming.require_same_files(path, simulation)
         return None
-    return resume(place, simulation, progress=progress)
+    return resume(path, simulation, progress=progress)
 
 
 def _require_unfinished(place: Path | str, status: dict[str, Any], simulation: Simulation | None) -> None:
-    """Refuse to continue a run that has ended.
+    """Raise ConfigError if the run to resume has already ended.
 
     Args:
         place: its folder.
@@ -263,7 +263,10 @@ def _run(
     listeners: Listeners,
     draws: bool,
 ) -> Result:
-    """Run or resume an experiment, with figures if it ``draws``. Ctrl-C ends it after the round in progress."""
+    """Run an experiment, or resume it if ``again``, and save its figures if ``draws``.
+
+    Ctrl-C ends the run after the round in progress.
+    """
     log = EventLog(listeners.on_event)
     with listeners:
         if needs_actor(simulation.placement, on_ray):
@@ -296,7 +299,7 @@ def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
 
 
 def make_result(simulation: Simulation, place: Path | str | None, outcome: Outcome) -> Result:
-    """Return the result of a run."""
+    """Build the user's ``Result`` from the coordinator's outcome; ``place`` is the run's folder, if any."""
     return Result(
         simulation,
         outcome.status,

@@ -18,13 +18,13 @@ if TYPE_CHECKING:
 
 @dataclass
 class Outcome:
-    """The outcome of a run.
+    """What the coordinator returns when a run ends: its status, final server, metrics and totals.
 
     Args:
         status: "finished", "diverged" or "stopped".
         server: the server after the last round or, if the run diverged, after the round before.
         rows: metrics of every evaluated round.
-        backend: backend.
+        backend: the name of the backend that trained the clients.
         block: clients per block.
         seconds: wall time spent in rounds, excluding start-up and evaluation.
         totals: rounds, bits, client updates, examples and tokens, including those after the last evaluation.
@@ -33,7 +33,7 @@ class Outcome:
         reason: why the run ended before its last round, in words; "" if it did not.
         data_notes: the preprocessing applied before the run.
         cohorts: the clients of each round, if they are recorded and the run has no folder.
-        shapes: the tensors of a row, by name.
+        shapes: the shape of each tensor in the flat parameter vector, by name.
     """
 
     status: str
@@ -53,10 +53,10 @@ class Outcome:
 
 @dataclass
 class Tally:
-    """Running totals, which checkpoints record.
+    """Running totals of a run's traffic, client updates, wall time and data, which checkpoints record.
 
-    ``examples_seen`` and ``tokens_seen`` are None, and no columns, in a run that an earlier release began: it has not
-    counted them. ``tokens_seen`` is also None for data without tokens.
+    ``examples_seen`` and ``tokens_seen`` are None, and left out of the metrics, if the run was begun by an earlier
+    release that did not count them. ``tokens_seen`` is also None for data without tokens.
     """
 
     bits_up: int = 0
@@ -67,7 +67,7 @@ class Tally:
     tokens_seen: int | None = None
 
     def see(self, examples: int, length: int | None) -> None:
-        """Add examples with so many tokens each."""
+        """Count ``examples`` more examples of ``length`` tokens each; ``length`` is None for data without tokens."""
         if self.examples_seen is not None:
             self.examples_seen += examples
             self.tokens_seen = length and length * self.examples_seen

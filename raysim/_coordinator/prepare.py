@@ -1,4 +1,4 @@
-"""Prepares an experiment in stages: its data, its network, its messages and times, and how to compute it."""
+"""Prepares an experiment in stages: data, network, message channel, simulated times, device and backend."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ from raysim.rules.asynchronous import pace_of
 
 @dataclass(frozen=True)
 class Prepared:
-    """A prepared experiment.
+    """An experiment with everything loaded, checked and chosen that its rounds need.
 
     Args:
         simulation: the experiment.
@@ -68,8 +68,8 @@ class Prepared:
         network: the network and its loss.
         channel: compresses, protects and counts messages.
         device: "cpu" or "cuda".
-        backend: backend; "fastest" until backends are timed.
-        block: clients per block at most.
+        backend: the name of the backend that trains clients; "fastest" until backends are timed.
+        block: the most clients that are trained together, as one block.
         cohort: clients per round.
         times: simulated time that clients take; None if the experiment simulates none.
         unused: the reason why a worthwhile GPU is not used, with advice; "" otherwise.
@@ -117,7 +117,7 @@ class Prepared:
 
     @functools.cached_property
     def layout(self) -> Layout:
-        """Which columns of a row are what."""
+        """The layout of a client's flat parameter vector: shared parameters, personal layers and statistics."""
         return layout_of(self.network, self.setup.keep)
 
     def initial(self) -> Tensor:
@@ -153,12 +153,12 @@ class Prepared:
         return -(-self.cohort // number_of_blocks(self.cohort, self.block, self.shares))
 
     def plan(self, round: int) -> RoundPlan:
-        """Return a uniform sample of all clients, in its order and blocks, for measurements and stacks of trials."""
+        """Return a round's plan for a uniform sample of all clients, as measurements and vectorised trials use it."""
         ids = cohort_ids(self.simulation.seed, round, self.shards.number, self.cohort)
         return self.plan_for(ids, round, self.tasks(len(ids), round))
 
     def tasks(self, clients: int, round: int) -> Tasks:
-        """Return the steps of a round's clients, if the rule draws them."""
+        """Return the numbers of local steps of a round's clients if the rule draws them at random; else ``ALIKE``."""
         sim = self.simulation
         # Computing the key would take a tenth of the time of an empty round.
         if type(sim.rule).drawn_steps is Rule.drawn_steps:
@@ -169,16 +169,16 @@ class Prepared:
     def plan_for(self, ids: np.ndarray, round: int, tasks: Tasks = ALIKE) -> RoundPlan:
         """Return the plan of a round with given clients."""
         sim = self.simulation
-        own = sim.rule.own_models
+        has_client_models = sim.rule.own_models
         pace = pace_of(sim.rule, self.cohort)
         homes = self.shares > 1 and self._has_moving_rows
         return plan_round(
-            sim.local, self.shards, ids, round, self.block, own, tasks, self.shares, pace, homes
+            sim.local, self.shards, ids, round, self.block, has_client_models, tasks, self.shares, pace, homes
         )
 
     @functools.cached_property
     def _has_moving_rows(self) -> bool:
-        """True if clients may keep rows, and rounds have other cohorts."""
+        """True if clients may keep state between rounds, and only a sample of them takes part in each."""
         sizes = self.sizes
         return self.cohort < self.shards.number and sizes.kept_client + sizes.maybe_kept > 0
 
@@ -189,7 +189,7 @@ class Prepared:
 
     @property
     def least_step(self) -> float:
-        """Bytes that a client's step is sure to take; 0 for small steps, and for compiled loops."""
+        """A lower bound on the bytes of a client's step; 0 for small steps, and for the backend "fused"."""
         sim = self.simulation
         if self.backend == "fused":
             return 0.0
@@ -198,10 +198,10 @@ class Prepared:
         )
 
     def require_step(self) -> None:
-        """For clients on this machine, refuse a step that cannot fit, and warn of one that may not."""
+        """For clients on this machine's CPUs, reject a step that cannot fit in memory, and warn if it may not."""
         if self.device == "cpu" and self.backend != "fused":
             minimum_memory.require_step(self.least_step, self.setup.dataset, self.batch)
-            if not self.large:  # footprint.py warns of those
+            if not self.large:  # peak_memory.py warns about large models
                 minimum_memory.warn_of_step(
                     self.network, self.setup.dataset, self.simulation.local, self.batch
                 )
@@ -222,9 +222,9 @@ def prepare(
 
     Args:
         simulation: the experiment.
-        resumed: the earlier choices, if the run is resumed.
+        resumed: the choices that the checkpoint records, if the run is resumed.
         read: the data, if they are read already.
-        found: what earlier attempts have added to the rows (see ``restarts.py``).
+        found: the buffers and frozen weights that earlier attempts saw training change (see ``restarts.py``).
         try_rule: see ``choose_device``.
 
     Raises:
@@ -235,9 +235,8 @@ def prepare(
     attempt = functools.partial(_prepare_on, simulation, dataset, shards, resumed, try_rule)
     # The checks may find buffers that training changes; the run is then prepared again.
     prepared = attempt(found) if resumed else restarts.repeat_attempt(attempt, found)
-    if (
-        prepared.backend == "fastest" and not simulation.placement.actors
-    ):  # forms are timed before the run's check
+    # Timing the backends takes steps before the coordinator checks their memory, so check it here.
+    if prepared.backend == "fastest" and not simulation.placement.actors:
         prepared.require_step()
     if prepared.large:
         give_back()
@@ -252,6 +251,7 @@ def _prepare_on(
     try_rule: RuleTrial | None,
     found: SharedState,
 ) -> Prepared:
+    """Run the stages that follow the loading of the data; arguments as for ``prepare``."""
     build = functools.partial(build_network, sim, dataset, shards, resumed, found)
     is_usual = found == restarts.NOTHING and not resumed
     networks = preparation_cache.get_or_make("network", sim, build) if is_usual else build()
@@ -262,7 +262,7 @@ def _prepare_on(
     warn_of_second_softmax(sim, network)
     keep = sim.keep or kept_by_rule(sim.rule, network)
     layout = layout_of(network, keep)
-    layout.local(sim.local)  # refuses settings for layers that the network does not have
+    layout.local(sim.local)  # rejects settings for layers that the network does not have
     fit_statistics(sim, network, dataset, shards, layout.statistics)
     roster = roster_of(dataset, shards, who_trains(sim.evaluation, shards, sim.seed))
     channel = build_channel(sim, dataset, shards, layout, roster, resumed is not None)
@@ -276,7 +276,7 @@ def _prepare_on(
     if built:
         kinds = kinds_of(sim, built, layout.P, times.speed_N if times else np.ones(shards.number), roster)
         channel = replace(channel, kinds=kinds)
-        if times:  # the speeds in it decide the kinds
+        if times:  # set afterwards, because the device speeds in `times` decide the kinds
             times.kinds = kinds
     setup = _build_setup(sim, dataset, shards, networks, backend, keep, kinds)
     cohort = sim.cohort_size(shards.number)

@@ -1,4 +1,4 @@
-"""Begin again when local training changes a tensor that rows do not hold (see ``buffers_and_frozen_weights.py``).
+"""Restarts a run when local training changes a buffer or frozen weight that clients do not share yet.
 
 A run also begins again, on plain copies of its network, if an audit fails. An audit tries one client, so no earlier
 round is known to be right; and the result then depends neither on when the fault showed, nor on interruptions.

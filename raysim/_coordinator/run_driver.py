@@ -1,6 +1,6 @@
-"""The run's process: opens the folder, prepares the experiment, starts its workers, runs the rounds and closes all.
+"""Drives one run: opens its folder, prepares the experiment, starts the workers, runs the rounds and cleans up.
 
-That process is the user's own or a coordinator actor; ``launch.py`` decides.
+This happens in the user's process or in a coordinator actor; ``launch.py`` decides.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ def drive_run(
             run.start(read_choices(last.manifest) if last else None, read)
             return run.advance()
         except BaseException as error:
-            if folder and not isinstance(error, CheckpointError):  # that one cannot be written
+            if folder and not isinstance(error, CheckpointError):  # after which the folder cannot be written
                 if folder.running:
                     with log.warnings_added():
                         folder.on_error(error, run and run.coordinator)
@@ -108,7 +108,7 @@ def drive_run(
 
 @contextlib.contextmanager
 def reuse_memory() -> Iterator[None]:
-    """Keep freed memory and the server's vectors for the next round. Only a run that has its process to itself may."""
+    """Cache freed memory and the server's vectors between rounds. Use it only if the run is alone in its process."""
     with reusing_memory():
         large_vectors.reuse(True)
         try:
@@ -132,7 +132,7 @@ class RunDriver:
     """
 
     coordinator: Coordinator
-    """That of the latest attempt, from ``start`` on."""
+    """The coordinator of the latest attempt; set by ``start``."""
 
     def __init__(
         self,
@@ -150,7 +150,7 @@ class RunDriver:
         self._reserved = reserved
         self._while_running = while_running
         self._workers = ExitStack()
-        self._found = restarts.NOTHING  # what attempts that were given up have added to the rows
+        self._found = restarts.NOTHING  # the tensors that abandoned attempts saw training change
         self._has_workers = self._gave_up = False
 
     def start(self, resumed: ResumeChoices | None = None, read: Dataset | None = None) -> None:
@@ -171,7 +171,10 @@ class RunDriver:
         self._workers.close()
 
     def _repeat(self, work: Callable[[], T], again: Callable[[], T]) -> T:
-        """Return ``work()``. If the rows must grow, begin at round 0 and return ``again()``."""
+        """Return ``work()``. If training changes a tensor not yet shared, restart at round 0 and return ``again()``.
+
+        A failed audit restarts the run in the same way.
+        """
 
         def attempt(found: SharedState) -> T:
             if not self._gave_up:
@@ -183,6 +186,7 @@ class RunDriver:
         return restarts.repeat_attempt(attempt, self._found, self._give_up)
 
     def _begin(self, resumed: ResumeChoices | None, read: Dataset | None) -> None:
+        """Prepare the experiment, start its workers and coordinator, and evaluate or restore the model."""
         parts = own_objects(self._simulation)
         if resumed is None:
             component_copies.undo_last_run(parts)
@@ -204,7 +208,7 @@ class RunDriver:
             self.coordinator.begin()
 
     def _give_up(self, changed: StateChanged) -> None:
-        """Say why rounds are lost, and close the workers. An error of ``prepare`` is final."""
+        """Close the workers before a restart, and warn of the rounds lost. Re-raise if no workers have started."""
         if not self._has_workers:
             raise changed
         if round := self.coordinator.server.round:
@@ -213,7 +217,7 @@ class RunDriver:
             self._log.on_event(Warned.of(text, PerformanceWarning))
         self.close()
         self._gave_up = True
-        # Its actors have ended, unless they wait for another run.
+        # The reserved actors ended with the workers, unless they are kept for another run.
         if self._reserved and not self._reserved.again:
             self._reserved = replace(self._reserved, actors=())
 
@@ -223,7 +227,7 @@ def coordinator_of(
 ) -> Coordinator:
     """Prepare an experiment and start its workers; return the coordinator, which writes no folder.
 
-    The caller closes the workers with ``coordinator.worker group.close()``.
+    The caller closes the workers with ``coordinator.worker_group.close()``.
 
     Args:
         simulation: the experiment.
@@ -272,8 +276,8 @@ def start_worker_group(prepared: Prepared, log: EventLog, reserved: Any = None) 
         log: receives events while waiting for the cluster.
         reserved: resources for client actors; None to reserve them.
     """
-    place = prepared.simulation.placement
-    if place.actors == 0:
+    placement = prepared.simulation.placement
+    if placement.actors == 0:
         return LocalWorkerGroup(prepared.setup, prepared.device)
     from raysim._actors.ray_worker_group import RayWorkerGroup  # imports Ray
 
@@ -282,7 +286,7 @@ def start_worker_group(prepared: Prepared, log: EventLog, reserved: Any = None) 
             raise NoHosts("The run was stopped while it waited for client actors.")
         log.on_event(Waiting(text))
 
-    return RayWorkerGroup.start(prepared.setup, place, report_waiting, reserved)
+    return RayWorkerGroup.start(prepared.setup, placement, report_waiting, reserved)
 
 
 def _memory(prepared: Prepared, worker_group: Any) -> int:
@@ -295,7 +299,7 @@ def _memory(prepared: Prepared, worker_group: Any) -> int:
 
 
 def _in_fastest_backend(prepared: Prepared, worker_group: Any, log: EventLog) -> Prepared:
-    """Return the experiment in the backend that trains its first block fastest."""
+    """Time the candidate backends on the first block of clients, and return the experiment with the fastest."""
     seconds = worker_group.choose_backend(prepared.backends, prepared.plan(0))
     log.on_event(Timed(seconds, worker_group.backend))
     return prepared.running_as(worker_group.backend)

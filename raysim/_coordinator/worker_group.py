@@ -1,4 +1,4 @@
-"""Worker groups of workers: their interface, and the worker group with a single worker in this process."""
+"""The interface of a run's worker group, and its implementation with a single worker in this process."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from raysim._experiment.storage import checkpoint
 
 
 class HostLost(RuntimeError):
-    """Workers died during an exchange. They have been replaced by new ones without rows."""
+    """Workers died during an exchange. They have been replaced by new ones, which have no per-client state."""
 
 
 class NoHosts(HostLost):
@@ -33,7 +33,7 @@ class NoHosts(HostLost):
 
 
 class RunWorkerGroup(WorkerGroup, Protocol):
-    """A worker group for a whole run, whose clients may keep rows from round to round."""
+    """A worker group for a whole run, whose clients may keep state between rounds, one tensor row per client."""
 
     keeps_rows: bool
     """True if clients keep rows that would be lost with a worker."""
@@ -85,7 +85,7 @@ class LocalWorkerGroup:
 
     @property
     def backend(self) -> str:
-        """The backend in use: "loop" if the device cannot stack the network, whatever was planned."""
+        """The backend in use: "loop" if the device cannot vectorise the network, whatever was planned."""
         return self.worker.backend_name
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
@@ -147,7 +147,7 @@ class LocalWorkerGroup:
         checkpoint.load_rows(self.worker.rows, files, self.setup.shards.number)
 
     def close(self) -> None:
-        """See ``RunWorkerGroup``. The worker lives in this process; the server's state and the stacks leave its GPU."""
+        """See ``RunWorkerGroup``. The worker stays alive, but frees the server's state and its buffers on the GPU."""
         with contextlib.suppress(RuntimeError):  # a GPU that has failed must not hide the run's own error
             self.worker.server.clear()
         if self.has_gpu:

@@ -73,9 +73,9 @@ class Warned(Event):
 class Ready(Event):
     """Data, network and workers are ready.
 
-    ``form`` and ``block`` describe how clients are trained, ``device`` is the hardware, and ``advice`` suggests faster
-    settings. For a large model on CPUs, ``memory`` estimates the run's peak on the coordinator's machine, in bytes.
-    ``on_local_gpu`` says whether the clients train on a GPU without actors.
+    ``form`` is the backend, ``block`` the clients that are trained together, ``device`` the hardware, and ``advice``
+    suggests faster settings. For a large model on CPUs, ``memory`` estimates the run's peak on the coordinator's
+    machine, in bytes. ``on_local_gpu`` says whether the clients train on a GPU without actors.
     """
 
     kind: ClassVar[str] = "prepared"
@@ -94,7 +94,7 @@ class Ready(Event):
 
 @dataclass(frozen=True, eq=False)
 class Timed(Event):
-    """Backends were timed, in seconds; ``form`` is the fastest."""
+    """The candidate backends were timed: ``seconds`` has the time of each, and ``form`` names the fastest."""
 
     kind: ClassVar[str] = "timed"
     seconds: dict[str, float]

@@ -1,4 +1,4 @@
-"""Words for the fields of an experiment, as the axes and legends of a paper have them."""
+"""Readable labels for the fields of an experiment, for axes and legends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A run's headline: the loss of the models that are used, by which tables, figures, sweeps and patience judge it.
+"""Chooses a run's headline metric, global or per-client, by which tables, sweeps and early stopping judge it.
 
 It is ``loss``, that of the global model, or ``client_loss`` for a personal run. Runs that are compared share one
 headline, which is the clients' if any of them is personal.

@@ -15,7 +15,7 @@ JobListener = Callable[[Event, JobProgress], object]
 
 @dataclass(frozen=True, eq=False)
 class Notice(Event):
-    """A sentence about the job. Listeners get each text once, unless it is about something that ``may_recur``."""
+    """A message about the job. Listeners get each text only once, unless ``may_recur`` is set."""
 
     kind: ClassVar[str] = "notice"
     text: str
@@ -24,12 +24,12 @@ class Notice(Event):
 
 @dataclass(frozen=True, eq=False)
 class Planned(Event):
-    """A method has so many runs to come, of which ``stored`` only need to be read.
+    """A method has ``runs`` runs ahead, of which ``stored`` are already on disk and only need to be read.
 
     Args:
-        label: the method's, with its condition.
+        label: the method's name, with its condition.
         part: which of its runs are meant, such as "compared". The event replaces earlier ones about these.
-        is_estimate: a search still decides on the number.
+        is_estimate: whether a search may still change the number of runs.
         method: the label without the condition.
     """
 
@@ -60,7 +60,7 @@ class PhaseChanged(Event):
 
 @dataclass(frozen=True, eq=False)
 class Advanced(Event):
-    """A group of runs in progress has done the work of so many runs; 0 once it has ended."""
+    """Partial progress of a group of unfinished runs, in units of whole runs; 0 once the group has ended."""
 
     kind: ClassVar[str] = "advanced"
     group: str

@@ -25,19 +25,19 @@ State = Literal["running", "finished", "stopped", "failed", "killed"]
 
 @dataclass(frozen=True)
 class MethodProgress:
-    """One method of a job, under one condition.
+    """The progress of one method of a job, under one condition.
 
     Args:
         label: its name in the results.
         method: that name without the condition.
         phase: "waiting", "done", or what it is doing, such as "tuning".
-        trials: the settings that have a result.
+        trials: the number of configurations that have a result.
         ended: the runs that have ended.
         total: all of its runs, as far as they are known.
         metric: what ``value`` is, such as "best validation loss".
         value: its result so far, if it has one.
         best: that value with its unit.
-        settings: those of the best trial.
+        settings: the hyperparameters of the best trial.
     """
 
     label: str
@@ -58,18 +58,18 @@ class JobProgress:
 
     Args:
         kind: what the job is.
-        name: the job's.
-        state: as the job last wrote it; a reader of its file asks ``current_state``.
+        name: the job's name.
+        state: as the job last wrote it; a reader of its file should call ``current_state``.
         started: when this attempt began, in seconds since 1970.
         updated: when the job had this state.
-        methods: a row for each.
+        methods: the progress of each method.
         ended: the runs that have ended, including those that were ``reused``, ``diverged`` or ``failed``.
         total: all runs; ``is_estimate`` while a search of open length goes on.
         share: the length of the bar, from 0 to 1. It does not fall when the total grows.
         seconds_left: None while that is unknown, and after the end.
         error: why the job has failed.
         host: the machine on which the job runs, as process ``pid``.
-        version: of the JSON form.
+        version: the version of the JSON format.
     """
 
     kind: Kind
@@ -146,7 +146,7 @@ _JSON = TypeAdapter(JobProgress)
 
 
 def _fit_rows(rows: Sequence[MethodProgress], max_rows: int) -> Sequence[MethodProgress]:
-    """Merge each method's conditions if there are too many rows, and then the methods that are not at work."""
+    """Return at most ``max_rows`` rows: merge each method's conditions first, and then the inactive methods."""
     if len(rows) <= max_rows:
         return rows
     methods: dict[str, list[MethodProgress]] = {}

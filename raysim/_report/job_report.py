@@ -1,4 +1,4 @@
-"""The answer of a study, a sweep or a search of regimes, as plain data that every view shows."""
+"""The results of a study, a sweep or a search of regimes, as plain data that every view shows."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ class RunProgress(Listener):
             for text in event.advice:
                 self._print(text)
         elif self.shown and isinstance(event, Timed):
-            tried = ", ".join(f"{form} {with_unit('seconds', s)}" for form, s in event.seconds.items())
+            tried = ", ".join(f"{backend} {with_unit('seconds', s)}" for backend, s in event.seconds.items())
             self._print(f"Timed the first block: {tried}. Running as {event.form}.")
         elif self.shown and isinstance(event, Waiting):
             self._print(event.text)
@@ -111,6 +111,7 @@ class RunProgress(Listener):
             self._bar = None
 
     def _measure(self, event: RoundDone | Evaluated) -> None:
+        """Record an event's metrics and speed, and redraw the bar or print a line if that is due."""
         self.latest |= event.facts()
         if isinstance(event, Evaluated) or not (self.shown or self._bar):
             return
@@ -131,7 +132,7 @@ class RunProgress(Listener):
         bar.update(int(self.latest.get("round", 0)), self._facts())
 
     def _facts(self) -> str:
-        """Return the available values of loss, accuracy, simulated time, staleness and speed."""
+        """Format the latest loss, accuracy, simulated time, staleness and speed, as far as they are known."""
         names = ["loss", "accuracy"]
         if not self.latest.keys() & set(names):  # an evaluation function returns other numbers
             names = [name for name in USUAL if name in self.latest][:2]
@@ -185,6 +186,7 @@ def _levels_in_raysim() -> int:
 
 
 def _prepared(event: Ready) -> str:
+    """Return the opening line of a run: its clients, data, model size, backend and hardware."""
     who = count_text(event.clients, "client")
     if event.cohort < event.clients:
         who += f" ({event.cohort:,} a round)"
@@ -197,7 +199,7 @@ def _prepared(event: Ready) -> str:
 
 
 class TerminalBar:
-    """Rounds, numbers and the time left on the last line of a terminal.
+    """A progress bar on the last line of a terminal, with rounds, metrics and the time left.
 
     Args:
         console: rich's console of that terminal.

@@ -1,4 +1,4 @@
-"""What listeners and the closing table read of a ``Result``, which draws with this package and so stands above it."""
+"""The attributes of a ``Result`` that reports read, as a protocol, because ``Result`` itself imports this package."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Judges a run by its rows of metrics: its value, and whether it diverged, got stuck or left its budget unspent.
+"""Scores a run from its rows of metrics, and detects whether it diverged, got stuck or left its budget unspent.
 
-Studies, sweeps, regimes and papers all ask here, so that they agree. A value comes from the rounds that were asked for.
-If the metric was not measured there, the value is missing.
+Studies, sweeps, regimes and papers all use this module, so that they agree. The criterion ``at`` (see ``At``) selects
+the rounds that give a run's value. If the metric was not measured in them, the value is missing.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ _OF_CLIENTS = re.compile(r"(val_|kind\d+_)?(client|server|own|tuned|unseen)_")
 
 
 def window_of(at: At) -> int | None:
-    """Return the number of last evaluations that are averaged; None for another form."""
+    """Return N if ``at`` is {"last": N}, which averages the last N evaluations; else None."""
     return int(at["last"]) if isinstance(at, dict) and "last" in at else None
 
 
 def budget_of(at: At) -> Budget | None:
-    """Return the column of a cost and its limit; None for another form."""
+    """Return the cost's column and its limit if ``at`` is a budget; else None."""
     for name, limit in at.items() if isinstance(at, dict) else ():
         column = "round" if name == "rounds" else name
         if units.is_cost(column):
@@ -47,12 +47,12 @@ def budget_of(at: At) -> Budget | None:
 
 
 def target_of(at: At) -> dict[str, float] | None:
-    """Return the metric to reach with its value; None for another form."""
+    """Return {metric: value to reach} if ``at`` is a target; else None."""
     return at if isinstance(at, dict) and "last" not in at and budget_of(at) is None else None
 
 
 def picks_round(at: At) -> bool:
-    """Return whether the value is that of one round, which may be any."""
+    """Return whether ``at`` is "best" or a budget, so that the value comes from one round, not always the last."""
     return at == "best" or budget_of(at) is not None
 
 
@@ -109,7 +109,7 @@ def has_diverged(rows: Sequence[Row], at: At = "last", mode: units.Mode | None =
     Args:
         rows: metrics of the run.
         at: see ``At``.
-        mode: the direction of the target's metric; None for its own.
+        mode: the direction of the target's metric; None for its default.
     """
     if not rows or "loss" not in rows[-1] or math.isfinite(number(rows[-1], "loss")):
         return False
@@ -120,7 +120,7 @@ def has_diverged(rows: Sequence[Row], at: At = "last", mode: units.Mode | None =
 
 
 def is_stuck(rows: Sequence[Row], metric: str) -> bool:
-    """Return whether a run has learnt next to nothing, by the loss of the models and examples of a metric."""
+    """Return whether a run has learnt next to nothing, judged by the loss on the same models and data as ``metric``."""
     prefix = re.match(r"train_|(val_)?(client_(?!updates))?", metric)
     assert prefix is not None
     losses = [loss for row in rows if math.isfinite(loss := number(row, f"{prefix[0]}loss"))]
@@ -134,7 +134,7 @@ def has_exploded(rows: Sequence[Row], deciding: Sequence[Row], metric: str) -> b
 
 
 def share_of_way(rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None = None) -> float:
-    """Return how far a run came from its first value to a target, from 0 to 1; a loss counts by factors."""
+    """Return the fraction of the way from a run's first value to a target; losses are compared in logarithms."""
     if _first_at_target(rows, target, mode) is not None:
         return 1.0
     [(metric, goal)] = target.items()
@@ -166,12 +166,12 @@ def leaves_unspent(rows: Sequence[Row], budget: Budget, rounds: int | None = Non
 def edge_of(
     best: Collection[Any], tried: Collection[Any], ends_at_zero: bool
 ) -> Literal["low", "high"] | None:
-    """Return the side on which a better value of a field may lie, since no value beyond the best was tried.
+    """Return "low" or "high" if a hyperparameter's best value is at that end of the values tried; else None.
 
     Null stands for no limit, as with full batches or all clients, so it lies beyond the largest number.
 
     Args:
-        best: the field's values in the configurations that share the first place.
+        best: the field's values in the configurations that tie for the best result.
         tried: its values in all configurations.
         ends_at_zero: whether the search knows that there is nothing below 0.
     """
@@ -244,9 +244,9 @@ def cost_to_target(
         rows: metrics of the run.
         target: one metric with its value.
         cost: the cost's column.
-        mode: the metric's direction; None for its own.
-        interpolate: place the target between the last two evaluations, for laws that need smooth costs. Metrics that
-            fall to a positive target, such as losses, fall by factors and are interpolated in logarithms.
+        mode: the metric's direction; None for its default.
+        interpolate: place the target between the last two evaluations, since scaling laws need smooth costs.
+            Metrics that fall to a positive target, such as losses, are interpolated in logarithms.
     """
     first = _first_at_target(rows, target, mode)
     if first is None:
@@ -263,7 +263,7 @@ def cost_to_target(
 
 
 def cost_unseen(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
-    """Return by how much ``cost_to_target`` may be too high, since the rounds before it were not evaluated."""
+    """Return by how much ``cost_to_target`` may be too high, as the target may be reached between evaluations."""
     rounds = cost_of_last_step(rows, target, "round")
     return rounds and cost_of_last_step(rows, target, cost) * (rounds - 1) / rounds
 

@@ -1,7 +1,8 @@
-"""Plain PyTorch audits a run: the network itself, with ``torch.optim``, repeats a little of its work.
+"""Audits: a little of a run's work is repeated with the plain network and ``torch.optim``, and the results compared.
 
-network_copy_check.py  before round 1: a copy of the user's network must compute what the network itself does
-schedule.py            in which rounds the coordinator asks for an audit, of which client, and what follows from a fault
-on_worker.py           one audit, where the clients train; it compares evaluation
-training.py            the comparison of local training; torch_optimizer.py takes its steps
+network_copy_check.py  checks before round 1 that a copy of the user's network computes what the original does
+schedule.py            decides in which rounds and on which clients to audit, and acts on a mismatch
+on_worker.py           runs one audit where the clients train, and compares evaluation
+training.py            compares local training
+torch_optimizer.py     the reference optimiser for that comparison
 """

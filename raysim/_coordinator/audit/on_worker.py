@@ -1,4 +1,4 @@
-"""One audit, in the process and on the device where clients train."""
+"""Runs one audit against plain PyTorch, in the process and on the device where clients train."""
 
 from __future__ import annotations
 

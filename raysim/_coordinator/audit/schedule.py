@@ -1,4 +1,4 @@
-"""When a run is audited, and what a fault means for it.
+"""Schedules audits, which compare a run's training and evaluation with plain PyTorch, and acts on a mismatch.
 
 Audits are due before round 1, and after rounds 1, 2, 4, 8, ... and the last. Some are left out if all would take more
 than a hundredth of the run's work. Work is counted in operations and not in seconds, so that the same experiment always
@@ -30,7 +30,7 @@ SHARE = 0.01
 FREE = 7e9
 """Operations, about 0.15 s, that audits of a user's network may take in any run."""
 BATCHES, PASSES = 14, 300
-"""The work of an audit: so many steps through torch's layers, and operations for each parameter."""
+"""The cost of an audit: its training steps through torch's layers, and its further operations per parameter."""
 KEEPS_FORM = (
     "{} An earlier release of raysim began this run, so it keeps its backend, and its results are not those of "
     "PyTorch. To correct that, run its experiment.yaml again."
@@ -40,11 +40,11 @@ FindFault = Callable[[Audit, Tensor], str]
 
 
 class Auditor:
-    """Audits one run, or a stack of trials.
+    """Schedules and requests the audits of one run, or of a vectorised batch of trials.
 
     Args:
         prepared: the experiment.
-        trials: how many such runs the audits stand for.
+        trials: the number of runs that share these audits, and so their work budget.
     """
 
     def __init__(self, prepared: Prepared, trials: int = 1) -> None:
@@ -60,10 +60,10 @@ class Auditor:
         Args:
             server: the server after a round, or before the first.
             find_fault: runs an audit on a worker.
-            anyway: audit in any round: the run ends early, or an earlier release has run it so far.
+            anyway: audit even if none is scheduled, because the run ends early or an earlier release began it.
 
         Raises:
-            NeedsPlainCopies: the audit has found a fault.
+            NeedsPlainCopies: the audit has found a mismatch, so the run must restart on plain copies of the network.
         """
         if not self._active or server.round == self._done:
             return
@@ -84,19 +84,19 @@ class Auditor:
 
     @functools.cached_property
     def _rounds(self) -> list[int]:
-        """The rounds after which the run is audited."""
+        """The rounds after which the run is audited, most important first, as many as the work budget allows."""
         prepared = self._prepared
         rounds = prepared.simulation.rounds
         by_importance = [0, rounds, *(1 << n for n in reversed(range((max(rounds, 1) - 1).bit_length())))]
         audit, run = self._work()
         if is_users(prepared.simulation.model):
             number = max(1, max(FREE, SHARE * run) // audit)
-        else:  # which the tests hold to PyTorch, so that a second copy of a large one is not worth its memory
+        else:  # tests compare built-in models with PyTorch, so a copy of a large one is not worth its memory
             number = 0 if prepared.large else max(audit <= FREE, SHARE * run // audit)
         return by_importance[: int(number)]
 
     def _work(self) -> tuple[float, float]:
-        """Return the operations of an audit, and those of the whole run."""
+        """Return the estimated floating-point operations of one audit, and those of the whole run."""
         prepared = self._prepared
         network = prepared.network
         local = prepared.simulation.local
@@ -109,7 +109,11 @@ class Auditor:
         return audit, self._trials * prepared.simulation.rounds * prepared.cohort * client
 
     def _audits(self, round: int) -> list[Audit]:
-        """Choose clients of each kind: at first those with the most unusual batches, later one of a round."""
+        """Return the audits to run after a round, for each kind of client.
+
+        The first audits take the clients with the largest and smallest batches. Later ones take a random client from
+        the round's uniform sample.
+        """
         prepared = self._prepared
         local = prepared.simulation.local
         is_first = not round or (prepared.network.facts.keeps_form and self._done < 0)
@@ -121,12 +125,12 @@ class Auditor:
             ids_K = ids_C[kind_C == kind]
             size_K = prepared.shards.sizes_N[ids_K]
             if not is_first:
-                places = streams.integers(
+                indices = streams.integers(
                     streams.key(prepared.simulation.seed, round, "audit"), len(ids_K), 1
                 ).tolist()
             else:
-                places = _with_extreme_batches(size_K, local.examples_per_step)[: len(self._rounds)]
-            for k in places:
+                indices = _with_extreme_batches(size_K, local.examples_per_step)[: len(self._rounds)]
+            for k in indices:
                 trains = prepared.backend != "own" and local.steps != 0 and bool(size_K[k])
                 pair = [k] if prepared.large else [int(size_K.argmax()), k]
                 audits.append(Audit(round, ids_K[pair], trains, like))
@@ -134,7 +138,7 @@ class Auditor:
 
 
 def _with_extreme_batches(size_K: np.ndarray, batch: int | None) -> list[int]:
-    """Return the place of a client with the largest batch, and of another if it has the smallest."""
+    """Return the index of a client with the largest batch, and that of another client if it has a smaller one."""
     batch = batch or int(size_K.max())
     largest_K = np.minimum(size_K, batch)
     smallest_K = (size_K - 1) % batch + 1

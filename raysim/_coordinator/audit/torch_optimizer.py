@@ -1,4 +1,4 @@
-"""The optimiser of an audit: SGD or AdamW of ``torch.optim``, with settings at which a wrong step stands out.
+"""The reference optimiser of an audit: torch's SGD or AdamW, with hyperparameters that expose a wrong step.
 
 It uses the functions of ``torch.optim``. The classes would import torch's compiler, which takes a second.
 """

@@ -1,6 +1,10 @@
-"""The invariants that every part keeps, for ``raysim.check``, for the start of jobs, and for raysim's own tests.
+"""Invariants that every component must satisfy, for ``raysim.check``, the start of jobs, and raysim's own tests.
 
-``small_experiment.py`` makes a small copy of an experiment, ``run_rounds.py`` runs its rounds, and ``compare_runs.py``
-tells faults from rounding. ``invariants.py`` has the invariants, and ``findings.py`` names the part that breaks one.
-``on_gpu.py`` tries a rule on the GPU.
+invariants.py        one check for each invariant
+findings.py          runs the checks, and names the component that violates each
+small_experiment.py  makes the small copy of an experiment on which they run
+run_rounds.py        runs its rounds without evaluation
+compare_runs.py      distinguishes real differences between runs from rounding
+dropped_state.py     finds state that user code reads in every round but never stores
+on_gpu.py            tests a user's rule on the GPU
 """

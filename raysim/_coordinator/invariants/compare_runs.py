@@ -1,4 +1,4 @@
-"""Compares two ways to run an experiment, and tells a fault from rounding.
+"""Compares two ways to run an experiment, and distinguishes real differences from rounding.
 
 No fixed tolerance can do that: signs, top-k and Adam turn a last bit into a whole step. So a difference must be far
 larger than what other last bits in the initial model and in sums cause, and must appear with each choice of them.

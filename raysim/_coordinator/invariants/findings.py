@@ -1,4 +1,4 @@
-"""Tries invariants on an experiment, and names the part that breaks each."""
+"""Checks invariants on an experiment, and names the component that violates each."""
 
 from __future__ import annotations
 

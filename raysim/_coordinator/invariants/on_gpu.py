@@ -1,4 +1,4 @@
-"""Tries a user's rule on the GPU, so that a run can take the GPU unasked."""
+"""Tests a user's rule on the GPU, so that a run can choose the GPU automatically."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads a run's choices from a checkpoint of any format, also those that its files do not name."""
+"""Reads a run's device, backend and block size from a checkpoint of any format, inferring what it omits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs that an earlier release began: what that release computed wrongly, and its checkpoints in today's backend."""
+"""Lists the bugs of the release that began a run, and upgrades its checkpoints to the current format."""
 
 from __future__ import annotations
 

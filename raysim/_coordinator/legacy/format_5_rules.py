@@ -1,4 +1,4 @@
-"""What the releases up to format 5 got wrong in rules that met other losses, networks or measurements."""
+"""What the releases up to format 5 got wrong in rules combined with certain losses, networks or evaluations."""
 
 from __future__ import annotations
 

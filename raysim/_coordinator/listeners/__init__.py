@@ -1,1 +1,1 @@
-"""Who hears of a run's events: the user's process, log files, loggers and Ray's metrics."""
+"""Receivers of a run's events: the user's callbacks, log files, loggers and Ray's metrics."""

@@ -112,7 +112,7 @@ class Listeners(Listener):
 
 
 class Watcher(Listener):
-    """A function that watches a run; if it raises, the run ends at once."""
+    """Adapts a callback to a listener. If the callback raises, the run ends at once."""
 
     def __init__(self, function: Watch) -> None:
         self._function = function
@@ -145,7 +145,7 @@ class Hook(Listener):
 
 
 def hear_warnings() -> None:
-    """Let each warning through once, but for those on files and processes left open, which Python hides too."""
+    """Show each warning once, except those about unclosed files and processes, which Python hides by default too."""
     warnings.simplefilter("default")
     warnings.filterwarnings("ignore", "unclosed|subprocess|Implicitly cleaning", ResourceWarning)
 
@@ -199,7 +199,7 @@ def _press_ctrl_c() -> None:
 
 @contextmanager
 def handlers_kept() -> Iterator[None]:
-    """Restore this process's handlers afterwards: Ray installs its own for SIGTERM."""
+    """Restore this process's signal handlers on exit, because Ray installs its own for SIGTERM."""
     before = {number: signal.getsignal(number) for number in ENDING_SIGNALS}
     try:
         yield
@@ -211,6 +211,6 @@ def handlers_kept() -> Iterator[None]:
 
 
 def _replaceable(number: int, handler: Any) -> bool:
-    """Return whether a signal has Python's own handler, or Ray's, which kills at once."""
-    rays = str(getattr(handler, "__module__", "")).startswith("ray.")
-    return number == signal.SIGINT or handler == signal.SIG_DFL or rays
+    """Return whether a signal's handler may be replaced: that of SIGINT, the default, or Ray's, which kills at once."""
+    is_from_ray = str(getattr(handler, "__module__", "")).startswith("ray.")
+    return number == signal.SIGINT or handler == signal.SIG_DFL or is_from_ray

@@ -1,4 +1,4 @@
-"""Evaluates the global model and the clients' own: the metrics of a round, and a table of clients."""
+"""Evaluates the global model and the per-client models, giving a row of metrics and a table with a row per client."""
 
 from __future__ import annotations
 
@@ -72,7 +72,9 @@ if TYPE_CHECKING:
 RETRIES = 3
 MODELS = ("server", "own", "tuned")  # from least to most personal
 CLIENT = "client"  # the most personal model that is measured
-AVERAGED = "statistics"  # the entry of ServerState.replaced
+AVERAGED = (
+    "statistics"  # key in ServerState.replaced of the averaged statistics that re-estimation has replaced
+)
 MIXED_STATISTICS = (
     "The running statistics of batch normalisation are averaged over different widths, and may suit none of "
     "them. Set evaluation.statistics to 'reestimated', which measures those of each width."
@@ -121,7 +123,7 @@ class Evaluator:
             self._pending_warnings.append(MIXED_STATISTICS)
 
     def with_layers(self, server: Server) -> Server:
-        """The server with the mean of the clients' personal layers or with their kinds, which complete its model."""
+        """Return the server with what completes its model: the mean personal layers, or the data on client kinds."""
         if self.prepared.kinds:
             return _with_kinds(server, self._of_kinds)
         layers = self.prepared.layout
@@ -132,7 +134,7 @@ class Evaluator:
 
     @functools.cached_property
     def _of_kinds(self) -> dict[str, Tensor]:
-        """The entries of ``ServerState.kinds`` that hold for the whole run."""
+        """The entries of ``ServerState.kinds`` that never change: weight factors, and the kind of each client."""
         kinds = self.prepared.kinds
         assert kinds is not None
         factors = map(trait(self.prepared.simulation.rule, "weight_factors"), kinds)
@@ -140,7 +142,7 @@ class Evaluator:
         return entries | {OF_CLIENTS: torch.from_numpy(kinds.kind_N)}
 
     def with_statistics(self, server: Server) -> Server:
-        """The server with running statistics of all training examples, if ``Evaluation.statistics`` asks for them.
+        """Return the server with batch-norm statistics of all training examples, if the evaluation asks for them.
 
         They are for results and checkpoints. The next round begins with ``before_evaluation(server)``.
         """
@@ -160,7 +162,7 @@ class Evaluator:
 
     @functools.cached_property
     def _normalising_kinds(self) -> dict[int, NetworkFunction]:
-        """The networks of the kinds whose running statistics may differ from the server's."""
+        """The networks of the client kinds whose batch-norm statistics may differ from the server's, by kind."""
         kinds = self.prepared.kinds
         if kinds is None:
             return {}
@@ -171,7 +173,10 @@ class Evaluator:
         }
 
     def _reestimate(self, network: NetworkFunction, x_P: Tensor, done: int, kind: int) -> Tensor:
-        """Write running statistics of all training examples into the server's or a kind's model, and return it."""
+        """Overwrite the batch-norm statistics in ``x_P`` [P] with those of all training examples, and return it.
+
+        ``x_P`` is the model of the server or of one kind of client, and ``done`` is the number of completed rounds.
+        """
         few = as_tensor(self.prepared.setup.dataset.x_train[:FEW])
         for layer in layers_in_order(network, x_P, few):
             if kind != SERVER or f"{layer}.{VARIANCE}".lstrip(".") in self.prepared.layout.names:
@@ -198,7 +203,7 @@ class Evaluator:
     def measure(
         self, server: Server, ends: Callable[[Mapping[str, float]], bool]
     ) -> tuple[dict[str, float], pd.DataFrame | None]:
-        """A row of metrics, and the table of clients if they are evaluated in this round.
+        """Return a row of metrics, and the table of clients if they are evaluated in this round.
 
         Args:
             server: the server with the model.
@@ -246,7 +251,7 @@ class Evaluator:
     # ---- the global model ----------------------------------------------------------------------------------
 
     def of_server(self, server: Server) -> dict[str, float]:
-        """The columns of the global model on the test sets and on all validation examples."""
+        """Return the global model's metrics on the test sets and on all validation examples, by column."""
         x_P = whole_model(server)
         row = self._pooled_metrics(x_P, TEST)
         if VALIDATION in self.held:
@@ -254,7 +259,7 @@ class Evaluator:
         return row | self._on_named_sets(x_P)
 
     def of_kinds(self, server: Server) -> dict[str, float]:
-        """The columns of each kind's part of the global model on the test set."""
+        """Return the test metrics of each client kind's submodel of the global model, by column."""
         row = {}
         for g, kind in enumerate(self.prepared.kinds or ()):
             x_K = model_of_kind(server.x_P[kind.columns_K], server, g)
@@ -270,7 +275,7 @@ class Evaluator:
         return self.on_clients(whole_model(server), UNSEEN)
 
     def _on_named_sets(self, x_P: Tensor) -> dict[str, float]:
-        """The columns of all further test sets."""
+        """Return a model's metrics on the additional, named test sets, by column."""
         data = self.prepared.setup.dataset
         row = {}
         for name, (part, named) in zip(data.test_sets, named_sets(data).items(), strict=True):
@@ -285,7 +290,7 @@ class Evaluator:
                     f"The network cannot read the test set {name}, which may have tokens beyond its vocabulary: {error}"
                 ) from error
             row |= named.columns(name, found)
-        # A metric of the user's keeps its column.
+        # If names clash, the user's metric keeps the column.
         return {column: value for column, value in row.items() if column not in self.directions}
 
     def _pooled_metrics(self, x_P: Tensor, part: str) -> dict[str, float]:
@@ -293,7 +298,7 @@ class Evaluator:
         return {name: value for name, value in self._on_set(x_P, part).items() if name not in self._left_out}
 
     def _on_set(self, x_P: Tensor, part: str, kind: int | None = None) -> dict[str, float]:
-        """Loss, accuracy and metrics of a model on a whole set."""
+        """Return loss, accuracy and other metrics of a model [P] on the whole data split named ``part``."""
         data = self.prepared.setup.dataset
         examples = (
             int(self.held[part].sizes_N.sum()) if part in self.held else len(targets_by_set(data)[part])
@@ -324,7 +329,7 @@ class Evaluator:
         return data.y_train[start_N[0] : start_N[-1]]
 
     def on_clients(self, x_P: Tensor, part: str) -> list[ClientNumbers]:
-        """Metrics of the global model on each client's examples in a set."""
+        """Return the global model's metrics on each client's examples of the data split named ``part``."""
         scores = self.worker_group.scores(x_P, part, bool(self.settings.metrics))
         y_n = self._targets(part) if self.settings.metrics else np.empty(0)
         scores_by_client = by_client(
@@ -336,10 +341,10 @@ class Evaluator:
             "server", part, {name: value_N[chosen] for name, value_N in scores_by_client.items()}, sizes_C
         )
 
-    # ---- the clients' own ------------------------------------------------------------------------------------
+    # ---- per-client models -----------------------------------------------------------------------------------
 
     def _training_clients(self, server: Server) -> list[ClientNumbers]:
-        """Metrics of each model for the evaluated clients that train."""
+        """Return each model's metrics for the evaluated clients that take part in training."""
         x_P = whole_model(server)
         personal = tuple(m for m in self.models if m != "server")
         is_lazy = isinstance(self.prepared.setup.dataset.x_train, LazyArray)
@@ -360,16 +365,16 @@ class Evaluator:
         parts = tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
         plan = prepared.plan_for(self.ids, server.round).after(server.round)
         reports = {}
-        # Within one exchange, a model would go on from the state and the draws that another has left.
+        # One exchange per model, or each would start from the state and random numbers that the last one left.
         for model in models:
             shared = model, parts, self.settings.metrics, prepared.simulation.rule, *server.parts()
             exchange = Exchange(personal_models.report_metrics, shared, plan, "none", measure=True)
             reports |= self._ask_clients(exchange).reports
-        place = np.argsort(plan.ids_C)
+        order = np.argsort(plan.ids_C)
         numbers = []
         for model, part in itertools.product(models, parts):
             keys = {name: personal_models.key(model, part, name) for name in self.directions}
-            columns = {name: reports[key][place] for name, key in keys.items() if key in reports}
+            columns = {name: reports[key][order] for name, key in keys.items() if key in reports}
             numbers += of_model(model, part, columns, self.held[part].sizes_N[self.ids])
         return numbers
 
@@ -387,7 +392,7 @@ class Evaluator:
         return row
 
     def _ask_clients(self, exchange: Exchange) -> Partial:
-        """Run an exchange and return the clients' answer. Repeat it if an actor dies that keeps no client state."""
+        """Run an exchange and return the clients' reply. Retry if an actor dies and no client state is lost."""
         for attempt in range(RETRIES):
             try:
                 return ask(self.worker_group, exchange)
@@ -451,13 +456,16 @@ def _with_kinds(server: Server, entries: Mapping[str, Tensor]) -> Server:
 
 
 def _most_personal(training: list[ClientNumbers]) -> list[ClientNumbers]:
-    """Return the metrics of the most personal evaluated model, named "client" so that methods can be compared."""
+    """Return the metrics of the most personalised model, renamed "client" so that methods can be compared."""
     model = max((numbers.model for numbers in training), key=MODELS.index, default=None)
     return [dataclasses.replace(numbers, model=CLIENT) for numbers in training if numbers.model == model]
 
 
 def require_apart(evaluation: Evaluation, row: Mapping[str, Any], more: Mapping[str, Any]) -> None:
-    """Refuse a column of a test set or of the function if a rule or a probe reports it too, in ``more``."""
+    """Raise ConfigError if a test set or the evaluation function shares a column name with a rule or a probe.
+
+    ``row`` has the evaluation's columns, and ``more`` those of rules and probes.
+    """
     if evaluation.function is not None and (both := sorted(row.keys() & more.keys())):
         raise ConfigError(
             f"Evaluation.function gives the column {both[0]}, which another component of the experiment reports too. "
@@ -496,7 +504,7 @@ def _measured_models(prepared: Prepared) -> tuple[str, ...]:
 
 
 def _sample(prepared: Prepared) -> np.ndarray:
-    """The clients to evaluate, in increasing order."""
+    """Return the ids of the clients to evaluate, in increasing order."""
     number = prepared.shards.number
     wanted = prepared.simulation.evaluation.clients
     if wanted is None:
@@ -518,7 +526,7 @@ def measure(probes: list[Probe], clients: Clients, rule: Rule, server: Server) -
 
 
 def _plain(probe: Probe, name: str, value: Any) -> Any:
-    """A measurement as a plain number, also from numpy and torch."""
+    """Convert a probe's measurement to a Python scalar; raise ConfigError for a reserved name or a non-scalar."""
     if name in COLUMNS:
         raise ConfigError(
             f"{type(probe).__name__}.measure returns {name!r}, which is a column of every run's metrics. Give it "

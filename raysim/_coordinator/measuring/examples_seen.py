@@ -1,6 +1,6 @@
 """Counts the examples that a round has learnt from, for the columns ``examples_seen`` and ``tokens_seen``.
 
-This is the data that were used, not the arithmetic: the batch of a local step counts once, however many gradients or
+This measures data used, not computation: the batch of a local step counts once, however many gradients or
 models it serves. All of a client's examples count in each exchange in which it passes over them. Clients that are late
 or fail add nothing: their work never reaches the model, and how far they came is not simulated.
 """
@@ -18,7 +18,7 @@ from raysim._exchange.channel.clients import Clients
 
 
 def examples_seen(clients: Clients | Arrivals, local: Local, sizes_N: np.ndarray) -> int:
-    """Return the examples of all clients that are counted in a round that has ended."""
+    """Return the number of examples that the counted clients of a finished round have trained on."""
     if not clients.number:
         return 0
     if not isinstance(clients, Clients) or clients.kinds is None:
@@ -38,14 +38,14 @@ def _seen_by(
     local: Local,
     sizes_N: np.ndarray,
 ) -> int:
-    """Return the examples of some of the clients, who have done the same work."""
+    """Return the number of examples used by the clients that ``some`` selects, who have all done the same work."""
     sizes_C = sizes_N[clients.ids[some]]
     passes = sum(work.passes > 0 for work in works)
     seen = passes and passes * int(sizes_C.sum())
     for extra in (extra for work in works for extra in work.extra if extra.trains):
         seen += int(extra.amounts(sizes_C, local.examples_per_step)[1].sum())
     seen -= sum(int(work.skipped_4C[3, some].sum()) for work in works if work.skipped_4C is not None)
-    if EXAMPLES in clients.reports:  # a training function draws as it likes
+    if EXAMPLES in clients.reports:  # a user's training function chooses its batches and reports the count
         return seen + int(np.nansum(clients.reports[EXAMPLES][some], dtype=np.float64))
     given_C = clients.plan.tasks.steps_C if isinstance(clients, Clients) else clients.given_steps_C
     steps_C = local.steps_of(sizes_C) if given_C is None else given_C[some]
@@ -63,11 +63,12 @@ def _seen_by(
 
 
 def _in_steps(steps: range, steps_C: np.ndarray, sizes_C: np.ndarray, local: Local) -> int:
+    """Return the number of examples in a range of local steps, summed over clients with ``steps_C`` steps each."""
     until = lambda step: int(examples_in(np.minimum(steps_C, step), sizes_C, local).sum()) if step else 0
     return until(steps.stop) - until(steps.start)
 
 
 def _unseen(works: list[Work], some: np.ndarray | slice) -> int:
-    """Return the examples that some clients have skipped in all of these exchanges, which offer the same batches."""
+    """Return the number of examples that the selected clients skipped in all these exchanges over the same batches."""
     each = [work.skipped_4C[2, some] for work in works if work.skipped_4C is not None]
     return int(np.min(each, 0).sum()) if len(each) == len(works) else 0

@@ -1,4 +1,4 @@
-"""Computes again the models that a run measures but does not store: those that depend on a client's examples."""
+"""Recomputes the per-client and fine-tuned models that a run evaluates but does not store."""
 
 from __future__ import annotations
 

@@ -1,12 +1,21 @@
 """The stages of ``prepare``, and the checks and choices that they make before a run.
 
-network_stage.py, message_stage.py and execution_stage.py are the stages; resume_choices.py is what a resumed run keeps
-network_choice.py sends a network to plain copies if the fast backends cannot train it
-step_counters.py      refuses a network whose warm-up would never end
-preparation_cache.py  shares data and checked networks among the trials of a sweep
-client_kinds.py       prepares a network for each kind of client, if they have different networks
-memory_sizes.py       counts the memory of a client, the server and the data
-peak_memory.py        estimates the memory of a run with a large model; minimum_memory.py refuses before the checks
-device.py             chooses CPU or GPU; device_advice.py says what a run uses, and what it could
-initial_models.py builds several initial models
+network_stage.py         stage: builds the network, and checks that it can train
+message_stage.py         stage: builds the message channel and the clients' simulated times
+execution_stage.py       stage: chooses device, backend and block size
+resume_choices.py        the choices that a resumed run takes from its checkpoint
+preparation_cache.py     shares data and checked networks among the trials of a sweep
+network_choice.py        falls back to plain copies of a network that the fast backends cannot train
+batch_norm_checks.py     checks that the experiment can update running statistics
+step_counters.py         rejects a network whose warm-up would never end
+unbatched_optimizers.py  detects a user's optimiser that is correct only for one client at a time
+client_kinds.py          prepares a network for each kind of client, if their networks differ
+client_groups.py         assigns clients to groups, for hierarchical rules
+initial_models.py        builds several initial models
+memory_sizes.py          counts the bytes of a client, the server and the data
+minimum_memory.py        rejects a network whose checks or local step cannot fit in memory
+peak_memory.py           estimates the peak memory of a run with a large model
+device.py                chooses CPU or GPU for the clients
+device_advice.py         says which hardware a run uses, and how it could use more
+server_hardware.py       chooses the cores or the GPU for the server's optimiser
 """

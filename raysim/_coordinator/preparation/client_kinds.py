@@ -1,4 +1,4 @@
-"""Builds and checks the network of each kind of client, and gives every client its kind."""
+"""Builds and checks the network of each kind of client, and assigns every client a kind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The memory that any run of a network takes, for its checks and for a local step, before either begins."""
+"""Lower bounds on the memory of a network's checks and of a local step, tested before either begins."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides how raysim calls a network: by its own copy, which the fast backends need, by plain copies, or not at all."""
+"""Decides how raysim calls a network: functionally, as fast backends need, through plain copies, or not at all."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The privacy that a run claims: its ε, and what withdraws it."""
+"""A run's differential privacy: the accounting of ε, and the detection of leaks that invalidate it."""

@@ -1,4 +1,4 @@
-"""The server's part in DP-SGD: it plans the noise, adds up each client's gradients, and knows who has budget left.
+"""The server's side of DP-SGD: calibrates the noise, counts each client's gradients, and tracks its budget.
 
 Clients report how many private gradients they have computed. Those of late clients, whose work is not simulated, count
 as planned: their messages may still arrive.

@@ -3,7 +3,7 @@
 Whatever finds an assumption broken calls ``Ledger.withdraw``: ``unprotected_settings.py`` before the run,
 ``rule_leak_detection.py`` for rules, ``uplink.py`` for transforms, ``channel/block_reply.py`` for client functions,
 ``rounds.py`` for selections, and the mechanism for sampling and weights. From that round on the column is NaN. The
-accounts go on, so that a budget ends the run in the same round.
+accounting continues, so that a privacy budget still ends the run in the same round.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ REESTIMATED = (
 
 
 class Guarantee:
-    """Keeps in ``ServerState.privacy`` whether each column of ε still holds.
+    """Tracks, in ``ServerState.privacy``, whether each reported column of ε is still a valid guarantee.
 
     Attributes:
-        hides_clients: whether whole clients are protected, so that no measurement may complete the global model.
+        hides_clients: whether whole clients are protected, so that the global model gets no un-noised means.
     """
 
     def __init__(self, prepared: Prepared) -> None:
@@ -53,12 +53,13 @@ class Guarantee:
 
     @functools.cached_property
     def _in_settings(self) -> dict[str, str]:
+        """For each column of ε, the first reason why the experiment's settings break it; "" if there is none."""
         return {
             column: next(privacy_leaks(self._prepared.simulation, column), "") for column in self._columns
         }
 
     def warn_of_measurements(self) -> None:
-        """Warn of measurements that are kept out of the global model."""
+        """Warn if privacy keeps the mean of personal layers, or re-estimated statistics, out of the global model."""
         simulation = self._prepared.simulation
         if self.hides_clients and self._prepared.layout.personal:
             warnings.warn(KEPT, ResultWarning, stacklevel=2)
@@ -66,7 +67,7 @@ class Guarantee:
             warnings.warn(REESTIMATED, UnusedFieldWarning, stacklevel=2)
 
     def with_initial_layers(self, server: Server) -> Server:
-        """Return the server with initial values in place of the layers that clients keep."""
+        """Return the server with initial values for the personal layers, whose mean would leak clients' data."""
         layout = self._prepared.layout
         if not isinstance(layout, PersonalLayers):
             return server
@@ -109,7 +110,7 @@ class Guarantee:
 
     def withdrawn(self, server: Server, clients: Clients | Arrivals | None = None) -> dict[str, float]:
         """Return NaN for each column of ε that does not hold for a server, or after these clients' round."""
-        lately = clients.withdrawn if clients else {}  # no server is kept of a round that diverges
+        lately = clients.withdrawn if clients else {}  # the server of a diverged round is discarded
         return {name: math.nan for name in self._columns if name in lately or not self._holds(server, name)}
 
     def _holds(self, server: Server, column: str) -> bool:

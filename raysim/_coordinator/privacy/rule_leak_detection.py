@@ -1,4 +1,4 @@
-"""Notices what a rule learns of its clients besides their noised messages."""
+"""Detects when a rule reads anything about its clients other than their noised messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether Byzantine clients take part in the rounds of their attack."""
+"""Brings Byzantine clients into the cohort during their attack, and warns if they may miss it."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from raysim._exchange.experiment_protocol import Experiment
 from raysim.selection.compatibility_checks import is_uniform
 from raysim.selection.reachable_clients import Reach
 
-LIKELY = 0.05  # the chance that no Byzantine client takes part, from which a run warns
+LIKELY = 0.05  # a run warns if the probability that no Byzantine client takes part exceeds this
 
 
 class Attackers:
-    """The attacks of an experiment that have rounds of their own, or whose clients join the cohort.
+    """Tracks the attacks that are limited to some rounds, or whose clients force their way into the cohort.
 
     Args:
         experiment: the experiment.
-        uplink: its transforms, with the numbers of their Byzantine clients.
+        uplink: its transforms, with the ids of their Byzantine clients.
         clients: the number of clients that train.
     """
 
@@ -33,7 +33,7 @@ class Attackers:
         self._clients = clients
         self._joining: list[tuple[range, np.ndarray]] = []
         self._drawn: dict[int, tuple[range, np.ndarray]] = {}
-        for place, attack in enumerate(uplink):
+        for index, attack in enumerate(uplink):
             rounds = trait(attack, "active_rounds")
             joins = trait(attack, "joins_cohort")
             if not isinstance(attack, Attack) or (rounds == ALL_ROUNDS and not joins):
@@ -42,7 +42,7 @@ class Attackers:
             if len(ids_H) and joins:
                 self._joining.append((rounds, ids_H))
             elif len(ids_H):
-                self._drawn[place] = rounds, ids_H
+                self._drawn[index] = rounds, ids_H
 
     def cohort(self, reach: Reach) -> tuple[np.ndarray, bool]:
         """Return a uniform cohort after Byzantine clients have joined it, and whether all were equally likely."""
@@ -69,16 +69,17 @@ class Attackers:
         sim = self._experiment
         can_join = sim.rule.waits and is_uniform(sim.selection)
         advice = "Set During.joins, or attack" if can_join else "Attack"
-        for place, (rounds, ids_H) in self._drawn.items():
+        for index, (rounds, ids_H) in self._drawn.items():
             if rounds.stop <= sim.rounds and self._may_miss(rounds, ids_H, can_join):
                 warnings.warn(
-                    f"Simulation.uplink[{place}] attacks from round {rounds.start + 1} to {rounds.stop}, but its "
+                    f"Simulation.uplink[{index}] attacks from round {rounds.start + 1} to {rounds.stop}, but its "
                     f"Byzantine clients may all miss these rounds. {advice} for more rounds.",
                     TrainingWarning,
                     stacklevel=2,
                 )
 
     def _may_miss(self, rounds: range, ids_H: np.ndarray, uniform: bool) -> bool:
+        """Return whether the Byzantine clients ``ids_H`` will, or are likely to, miss all of these rounds."""
         sim = self._experiment
         size = sim.cohort_size(self._clients)
         foreseen = uniform and not (sim.devices and sim.devices.availability)

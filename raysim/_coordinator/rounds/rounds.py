@@ -1,4 +1,7 @@
-"""Who takes part in the next round. See also ``timed_round.py``, ``ring_rounds.py`` and ``asynchronous.py``."""
+"""Chooses the clients of each round, and builds the handle through which the rule reaches them.
+
+Subclasses with simulated time are in ``timed_round.py``, ``ring_rounds.py`` and ``asynchronous.py``.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ LOSSES_READ = (
 
 
 class Rounds:
-    """Rounds without simulated time: the experiment's selection chooses the cohort, and all of it answers.
+    """Schedules rounds without simulated time: the selection chooses the cohort, and all its clients reply.
 
     Args:
         prepared: the prepared experiment.
@@ -72,7 +75,7 @@ class Rounds:
         )
         self._expected = secret_size(sim, prepared.shards.number)
         self._pool: Pool | None = None  # of the round in progress
-        self._candidates: Clients | None = None  # who reported their losses for it
+        self._candidates: Clients | None = None  # the clients that reported losses for that round's selection
         self._held_sums = HeldSums(worker_group)
         self._attackers = Attackers(sim, prepared.channel.uplink, prepared.shards.number)
         self._attackers.warn_of_absence()
@@ -103,7 +106,7 @@ class Rounds:
         """
         selection = self.prepared.simulation.selection
         reach = self.reach(server)
-        if type(selection) is Uniform:  # it needs no pool and no checks, whose time small rounds would feel
+        if type(selection) is Uniform:  # fast path: a pool and its checks would slow down small rounds
             ids, uniform = self._attackers.cohort(reach)
             plan = self._plan(ids, server.round, uniform)
             self._announce_next_round(plan)
@@ -130,7 +133,7 @@ class Rounds:
         return clients
 
     def _announce_next_round(self, plan: RoundPlan) -> None:
-        """Tell a worker group of actors the plan after this one, if nothing but the seed decides it."""
+        """Tell the client actors the next round's plan in advance, if it depends on nothing but the seed."""
         prepared = self.prepared
         expect = getattr(self.worker_group, "expect_round", None)
         is_regular = plan.uniform and plan.tasks is ALIKE and not prepared.kinds
@@ -147,7 +150,7 @@ class Rounds:
         return plan if uniform else replace(plan, uniform=False)
 
     def reach(self, server: Server) -> Reach:
-        """Return the clients among which the round that begins with this server chooses.
+        """Return the clients that the selection may choose from in the round that begins with this server.
 
         Raises:
             NoMoreRounds: too few are eligible.
@@ -205,7 +208,7 @@ class Rounds:
         return True
 
     def tasks(self, ids: np.ndarray, round: int) -> Tasks:
-        """Return the steps of a round's clients, if they are not those of ``Local``."""
+        """Return the numbers of local steps of a round's clients, if they differ from those of ``Local``."""
         return self.prepared.tasks(len(ids), round)
 
     def begin_cohort(self, plan: RoundPlan, server: Server) -> Clients:
@@ -310,7 +313,7 @@ def _privacy_unit(prepared: Prepared) -> Protected:
 
 
 def _outcome(clients: Clients) -> history.CohortOutcome:
-    """Return what became of a round's clients: first those that were counted, then the others."""
+    """Return ids, lateness, losses and seconds of a round's clients: first the counted ones, then the late ones."""
     late, taken = clients.late or (np.empty(0, np.int64), np.empty(0))
     unknown = np.full(clients.number, np.nan)
     seconds_C = np.r_[clients.clock.taken_C if clients.clock else unknown, taken] / SECOND

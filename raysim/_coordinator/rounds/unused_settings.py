@@ -1,4 +1,4 @@
-"""Finds the settings and parts of a model that a rule leaves without effect, which shows only once it has run."""
+"""Warns of settings and model components that a rule ignores, which shows only after the rule has run."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ STILL_STATISTICS = (
 
 
 def check_training(prepared: Prepared, clients: Clients | Arrivals, before: Server, after: Server) -> None:
-    """Refuse a round that has left the user's own training out, and warn of what the first rounds have not used."""
+    """Reject a round that bypassed the user's training code, and warn of settings that the first rounds ignored."""
     sim = prepared.simulation
     took_gradients = clients.passed or clients.stepped
     if sim.local.is_own and took_gradients and STEPS not in clients.reports:
@@ -58,6 +58,7 @@ def check_training(prepared: Prepared, clients: Clients | Arrivals, before: Serv
 
 
 def _has_still_statistics(prepared: Prepared, server: Server) -> bool:
+    """Return whether the weights have changed while the batch-norm statistics still have their initial values."""
     S = prepared.statistics
     if (
         not S

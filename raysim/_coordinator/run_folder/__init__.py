@@ -3,4 +3,5 @@
 writer.py            writes a run's folder, from the start of the run to its end
 resuming.py          checks that a run continues with its data and network, and chooses its checkpoint
 checkpoint_timer.py  says when a checkpoint is due by the wall clock
+crashed_runs.py      corrects run.json after the writing process has died
 """

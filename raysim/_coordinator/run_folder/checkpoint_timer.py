@@ -14,7 +14,7 @@ class CheckpointTimer:
     """Measures the time since the last checkpoint, and how long that one took.
 
     Args:
-        seconds: least time between checkpoints; 0 if none is ever due.
+        seconds: minimum time between checkpoints; 0 if none is ever due.
     """
 
     def __init__(self, seconds: float) -> None:

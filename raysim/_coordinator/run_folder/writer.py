@@ -12,7 +12,7 @@ clients.parquet      results by client, if they are measured; rewritten before e
 cohorts.parquet      the clients of each round, if they are recorded; it may run ahead of the last checkpoint
 checkpoints/         see _experiment/storage/checkpoint.py
 figures/             learning curves
-loggers.json         the run's names in loggers (see logged_runs.py)
+loggers.json         the run's names in loggers (see listeners/logger_listener.py)
 study_variant.json   which variant of a study the run is (see _jobs/study/colours.py)
 """
 
@@ -79,7 +79,7 @@ if TYPE_CHECKING:
 __getattr__ = old_names.names(__name__)
 
 VERSIONS = 20
-"""Versions of a file that run.json lists. A copy of the folder that is made during the run may have an earlier one."""
+"""Digests that run.json keeps per file, since a copy of the folder made during the run may have an older version."""
 
 PART = 1 << 18
 """Rows of cohorts.parquet that are held in memory at once."""
@@ -150,7 +150,7 @@ def _not_created(path: Path, error: OSError) -> ConfigError:
 
 
 class RunState(Protocol):
-    """The state of a run that its record reads. The ``Coordinator`` has it, and describes it."""
+    """The attributes of a ``Coordinator`` that the writer of its folder reads; they are documented there."""
 
     simulation: Simulation
     prepared: Prepared
@@ -166,23 +166,23 @@ class RunState(Protocol):
 
 @runtime_checkable
 class RowsAtUrl(Protocol):
-    """Workers that write and read the clients' rows behind a URL. ``RayWorkerGroup`` describes the methods."""
+    """A worker group that writes and reads per-client state directly at a URL; see ``RayWorkerGroup``."""
 
     def reaches(self, url: str, token: str) -> bool:
-        """Return whether they can."""
+        """Return whether the workers can access the folder at this URL."""
         ...
 
     def upload_rows(self, url: str) -> list[RowFile]:
-        """Write them."""
+        """Write the per-client state to this URL, and return the files."""
         ...
 
     def download_rows(self, files: list[RowFile]) -> bool:
-        """Read them."""
+        """Load the per-client state from these files; return whether that succeeded."""
         ...
 
 
 def checkpoint_facts(run: RunState) -> dict[str, Any]:
-    """Return what every checkpoint says of its run, for ``read_choices`` and ``Coordinator.restore``."""
+    """Return the metadata that every checkpoint stores, for ``read_choices`` and ``Coordinator.restore``."""
     return {
         "form": run.prepared.backend,
         "block": run.prepared.block,
@@ -218,7 +218,7 @@ class RunRecord(Listener):
         return False
 
     def known_end(self, simulation: Simulation) -> tuple[int, str] | None:
-        """Return the last round and the reason if the run was over at the last checkpoint, by the same stop rules."""
+        """Return the last round and the reason if the last checkpoint ended the run under the same stop rules."""
         facts = self.last.manifest if self.last else {}
         same = (facts.get("rounds"), facts.get("stop")) == (simulation.rounds, written(simulation.stop))
         return (facts["round"], facts["reason"]) if same and facts.get("reason") else None
@@ -299,7 +299,7 @@ class RunFolder(RunRecord):
             raise CheckpointError(f"The run at {remote.url} cannot be read: {error}.") from None
 
     def record_origin(self, prepared: Prepared) -> None:
-        """Record the data and the network of a new run, or compare those of a resumed one.
+        """Record fingerprints of a new run's data and network, or verify those of a resumed run.
 
         Raises:
             ConfigError: the run began with other data or another network.
@@ -354,7 +354,7 @@ class RunFolder(RunRecord):
         return rows, tables
 
     def begin_again(self) -> None:
-        """Set all checkpoints aside, since the run begins again with longer rows."""
+        """Set all checkpoints aside, because the run restarts with more tensors in its parameter vector."""
         self.owner.require()
         if self.upload:
             with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
@@ -365,7 +365,7 @@ class RunFolder(RunRecord):
         self.last = None
 
     def _describe(self, prepared: Prepared) -> None:
-        """Write what readers of the result need of the network and the data."""
+        """Write model.json, data_notes.json and data_outline.json, which readers of the result need."""
         shapes = dict(zip(prepared.network.names, map(list, prepared.network.shapes), strict=True))
         layers: dict[str, Any] = {"parameters": shapes}
         if types := special_types(prepared.network.parameters.named):
@@ -378,7 +378,7 @@ class RunFolder(RunRecord):
         )
 
     def _truncate_cohorts(self, last: int) -> None:
-        """Drop the recorded rounds after a checkpoint's. Warn if earlier ones are missing."""
+        """Drop the rounds after ``last`` from cohorts.parquet. Warn if earlier ones are missing."""
         file = self.path / COHORTS
         if not self._cohort_rows and not file.exists():
             return
@@ -470,12 +470,11 @@ class RunFolder(RunRecord):
         self.last = last
 
     def _upload_rows(self, run: RunState, upload: file_io.Upload) -> list[RowFile]:
-        """Let actors write their rows behind the URL. Return no files if the rows must go through this process."""
+        """Let actors upload their client state directly. Return [] if it must go through this process instead."""
         url, round = upload.storage.url, run.server.round
         if isinstance(run.worker_group, RowsAtUrl) and run.worker_group.reaches(url, self.owner.token):
-            with contextlib.suppress(
-                StorageError
-            ):  # on the other way, a refusal leaves the rows on this disk
+            # Fall back to this process, where a failed upload at least leaves the state on the local disk.
+            with contextlib.suppress(StorageError):
                 checkpoint.withdraw(upload, round)
                 return run.worker_group.upload_rows(f"{url}/{checkpoint.folder_name(round)}")
         return []
@@ -619,7 +618,7 @@ def _extend_cohorts(old: Path, new: Path, tables: Iterable[DataFrame], last: int
     repeating = [field.name for field in schema if field.type != pa.float32() and field.name != "client"]
     # Dictionaries of values that hardly repeat would double the time, and the size.
     with parquet.ParquetWriter(new, schema, compression="zstd", use_dictionary=repeating) as writer:  # type: ignore[arg-type]
-        waiting, rows = [schema.empty_table()], 0  # which lends its columns to tables of earlier releases
+        waiting, rows = [schema.empty_table()], 0  # the empty table adds the columns that legacy tables lack
         for table in [*(_row_groups(old, last) if before else []), *added]:
             waiting, rows = [*waiting, table], rows + len(table)
             if rows >= PART:
@@ -639,7 +638,7 @@ def _row_groups(file: Path, last: int | None) -> Iterator[pa.Table]:
 
 
 def _count_cohort_rows(file: Path, last: int) -> tuple[int, int]:
-    """Return the number of all rows, and of those up to a round."""
+    """Return the number of rows in cohorts.parquet, and the number of those up to round ``last``."""
     from pyarrow import parquet
 
     with parquet.ParquetFile(file) as rows:
@@ -648,7 +647,7 @@ def _count_cohort_rows(file: Path, last: int) -> tuple[int, int]:
 
 
 def storable(table: DataFrame) -> DataFrame:
-    """Return metrics as Parquet takes them: whole numbers that are too large for it, such as bits, become floats."""
+    """Return metrics that Parquet can store: integers that are too large for it, such as bits, become floats."""
     is_number = lambda value: isinstance(value, (int, float)) and not isinstance(value, bool)
     large = [name for name in table if table[name].dtype == object and table[name].map(is_number).all()]
     return table.astype(dict.fromkeys(large, float))
