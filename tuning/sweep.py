@@ -1,4 +1,4 @@
-"""Sweeps: run an experiment over values of its hyper-parameters, with several seeds each, and write the best one.
+"""Sweeps: run an experiment over values of its hyperparameters, with several seeds each, and write the best one.
 
 >>> import raysim as rs
 >>> from raysim.tuning import sweep
@@ -86,11 +86,11 @@ def sweep_in(
     text: str, overrides: list[str] | None, folder: str | Path | None, file: Path | None = None
 ) -> Sweep | VariantSweep:
     """Return the sweep in a YAML text, not yet run; ``file`` gives its name and resolves its relative paths."""
-    name, beside = (file.stem, file.parent) if file else ("", None)
+    name, parent = (file.stem, file.parent) if file else ("", None)
     block = read_tree(text, overrides or []).get("sweep")
     if isinstance(block, dict) and block.get("variants"):
-        return VariantSweep(*definitions.of_text(text, overrides or [], name, beside), folder)
-    return Sweep(SweepDefinition.from_yaml(text, overrides, name, beside), folder)
+        return VariantSweep(*definitions.of_text(text, overrides or [], name, parent), folder)
+    return Sweep(SweepDefinition.from_yaml(text, overrides, name, parent), folder)
 
 
 def plan_of(
@@ -99,7 +99,7 @@ def plan_of(
     overrides: list[str] | None,
     options: dict[str, Any],
 ) -> SweepDefinition:
-    """Return the definition for the arguments of ``sweep``, if these have no variants."""
+    """Return the ``SweepDefinition`` for the arguments of ``sweep``, which must have no variants."""
     if not isinstance(experiment, Simulation):
         path = _file_of(experiment, over, options)
         return SweepDefinition.from_yaml(read_text(path, "The sweep"), overrides, path.stem, path.parent)

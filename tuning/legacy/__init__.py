@@ -1,1 +1,1 @@
-"""Sweeps and searches of regimes in earlier formats."""
+"""Backward compatibility: resumes sweeps and searches of regimes that earlier releases wrote."""

@@ -1,4 +1,4 @@
-"""Finds the trials of a probe that a release up to format 6 began, whose search proposed other configurations."""
+"""Recovers the trials of a search of regimes begun by a release up to format 6, which proposed other configurations."""
 
 from __future__ import annotations
 

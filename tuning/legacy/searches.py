@@ -1,4 +1,4 @@
-"""Adaptive searches that a release up to format 7 began keep their fields, and their way to choose the winner."""
+"""Lets adaptive searches begun by a release up to format 7 keep their tuned fields and their choice of the winner."""
 
 from __future__ import annotations
 

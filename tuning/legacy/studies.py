@@ -1,4 +1,4 @@
-"""Sweeps and tuning that releases up to format 6 began. They go on as they began, with a warning if that was wrong."""
+"""Resumes sweeps and tuned studies of releases up to format 6 as they began, and warns where that was wrong."""
 
 from __future__ import annotations
 

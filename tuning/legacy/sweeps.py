@@ -1,4 +1,4 @@
-"""Sweeps of releases up to format 5: records for their runs, which have none, and warnings of their wrong tables."""
+"""Resumes sweeps of releases up to format 5: adds the experiment records that their runs lack, and warns of errors."""
 
 from __future__ import annotations
 

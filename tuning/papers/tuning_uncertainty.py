@@ -1,4 +1,4 @@
-"""What a claim's runs might look like after a luckier tuning, which its verdict must allow for."""
+"""Estimates how tuning variance could shift the metrics of a claim's runs, which its verdict must allow for."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a scheduler hears of a trial: its value in rounds in which all trials measure the metric, each round once.
+"""Gives Ray Tune's schedulers each trial's objective once per round, in the rounds in which all trials measure it.
 
 Every result carries all such values so far. So a scheduler also learns those of trials that ended in an earlier call,
 or that continue from a checkpoint, and never compares one trial's round with another's.

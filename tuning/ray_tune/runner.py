@@ -1,4 +1,4 @@
-"""Run a sweep through Ray Tune: place its trials, choose their values, and resume them."""
+"""Runs a sweep through Ray Tune: builds the ``Tuner`` with its scheduler and searcher, or restores it to resume."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def _scheduler(definition: SweepDefinition) -> TrialScheduler | None:
 
 
 class Explorer:
-    """Changes the values of a trial in population-based training: draws them again, or moves them a little.
+    """Perturbs a trial's hyperparameters in population-based training: resamples each, or moves it a little.
 
     Args:
         definition: the sweep.
@@ -105,7 +105,7 @@ class Explorer:
 
 
 def _neighbour(values: list[Any], value: Any, step: int) -> Any:
-    """Return the next value of a list, or the previous one at its end."""
+    """Return the item ``step`` (1 or -1) away from ``value`` in a list, going the other way at an end of the list."""
     at = values.index(value)
     if not 0 <= at + step < len(values):
         step = -step
@@ -113,9 +113,9 @@ def _neighbour(values: list[Any], value: Any, step: int) -> Any:
 
 
 NAME = "tune"
-"""Ray Tune's folder inside the sweep's."""
+"""The name of Ray Tune's experiment folder inside the sweep's folder."""
 RECORDS = "records.sha256"
-"""A file in it with the digest of the experiments that its checkpoints belong to. Format 5 has none."""
+"""A file in that folder with a digest of the experiments that its checkpoints belong to. Format 5 did not write it."""
 _PENDING = "TUNE_MAX_PENDING_TRIALS_PG"
 
 
@@ -140,8 +140,10 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
         return
     join_cluster(definition, hardware)
     root = sweep.folder.path.resolve()
-    has_turned = definition.sampler is not None and not matches_proposals(sweep, root / NAME)
-    if (root / NAME).exists() and (has_turned or file_io.text(root / NAME, RECORDS) not in (None, digest)):
+    has_other_proposals = definition.sampler is not None and not matches_proposals(sweep, root / NAME)
+    if (root / NAME).exists() and (
+        has_other_proposals or file_io.text(root / NAME, RECORDS) not in (None, digest)
+    ):
         shutil.rmtree(root / NAME)
     tried = {run.key for run in kept if run.status != "failed"}
 
@@ -161,7 +163,7 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
                 )
                 report_warning(WarningRecord.of(text, InfrastructureWarning))
             else:
-                # Else the snapshot has trials as ended that were never stored.
+                # If runs remain, the snapshot lists trials as ended whose results were never stored.
                 if _has_tried_all(sweep):
                     return
         # An adaptive search has one loop, whose searcher proposes the trials.
@@ -173,7 +175,10 @@ def run(sweep: OpenSweep, hardware: Hardware = AS_PLACED) -> None:
 
 
 def _stages(sweep: OpenSweep, tried: set[Key], hardware: Hardware) -> Iterator[Units]:
-    """Yield the trials of an adaptive search, in batches. The runs of each must be kept before the next is read."""
+    """Yield batches of trial configs for an adaptive search, stage by stage.
+
+    The caller must store the runs of one batch before it reads the next, which depends on their results.
+    """
     while True:
         # The search also has results that came from no trial, such as runs kept from an earlier search.
         tried.update(filter(sweep.search.has_result, sweep.search.due))
@@ -184,9 +189,10 @@ def _stages(sweep: OpenSweep, tried: set[Key], hardware: Hardware) -> Iterator[U
 
 
 def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Iterator[Units]:
-    """Yield the trials that are due, in batches: stacks, and then alone the runs of those that failed.
+    """Yield batches of pending trial configs: first vectorised groups, then the runs of failed groups one by one.
 
-    ``tried`` are the runs that need no trial; they grow with each batch. Tune's searchers have no trials in advance.
+    ``tried`` holds the runs that need no trial, and grows with each batch. If a Ray Tune searcher proposes the
+    configurations, none is known in advance, so the batch is empty.
     """
     definition = sweep.definition
     if not definition.one_trial_per_seed:
@@ -205,10 +211,10 @@ def _passes(sweep: OpenSweep, tried: Collection[Key], hardware: Hardware) -> Ite
 
 
 def _stack_unit(sweep: OpenSweep, keys: Sequence[Key]) -> dict[str, Any]:
-    """A stack as Ray Tune gets it."""
+    """Return the Ray Tune config of one trial that trains these runs as a vectorised group."""
     first, seed = keys[0]
     unit = {"trial": first, "seeds": str(seed), "stack": ",".join(str(i) for i, _ in keys)}
-    if sweep.definition.sampler:  # the trial's definition has only the first stage
+    if sweep.definition.sampler:  # the trial's copy of the definition knows only the first stage's values
         unit["stack_values"] = json.dumps([sweep.search.points[i] for i, _ in keys])
     return unit
 
@@ -222,7 +228,7 @@ def _has_tried_all(sweep: OpenSweep) -> bool:
 
 
 def _is_complete(sweep: OpenSweep) -> bool:
-    """Return whether all runs have ended. A search may hold more configurations than it is asked for."""
+    """Return whether no run is left to do. A resumed search may hold more configurations than were asked for."""
     if sweep.definition.sampler:  # it asks again for runs that had failed before it was resumed
         return _has_tried_all(sweep)
     groups = group_by_trial(sweep.runs).values()
@@ -231,7 +237,7 @@ def _is_complete(sweep: OpenSweep) -> bool:
 
 
 class _NotRestored(Exception):
-    """Ray Tune's snapshot is damaged, or of another release of Ray."""
+    """Ray Tune's snapshot is damaged, or was written by another release of Ray."""
 
 
 def _fit(
@@ -243,7 +249,7 @@ def _fit(
     hardware: Hardware,
     units: Units,
 ) -> None:
-    """Run Ray Tune's loop, from its snapshot if there is one, and else for these trials."""
+    """Run Ray Tune's loop: restore it from its snapshot if there is one, and otherwise start the trials ``units``."""
     definition = sweep.definition
     kept = sweep.runs
     watch = sweep.watch
@@ -253,7 +259,7 @@ def _fit(
     )
     supervisor = Supervisor(wait, definition.block.concurrent)
     sink = Sink(definition, kept, keep, watch, supervisor, _stages(sweep, tried, hardware))
-    made = trainable(definition, kept, driver, hardware, lengths=sweep.lengths.known)
+    trainable_class = trainable(definition, kept, driver, hardware, lengths=sweep.lengths.known)
     path = str(root / NAME)
     restored = tune.Tuner.can_restore(path)
     try:
@@ -265,9 +271,9 @@ def _fit(
             supervisor.handle_signals(),
         ):
             if restored:
-                tune.Tuner.restore(path, made, resume_unfinished=True, restart_errored=True).fit()
+                tune.Tuner.restore(path, trainable_class, resume_unfinished=True, restart_errored=True).fit()
             else:
-                _tuner(definition, root, kept, made, units, hardware).fit()
+                _tuner(definition, root, kept, trainable_class, units, hardware).fit()
     except Exception as error:
         if supervisor.is_stopping:  # the signal has ended Ray too
             raise KeyboardInterrupt from error
@@ -298,7 +304,7 @@ def trainable(
         kept: runs that have ended, which are not repeated.
         driver: the node with that folder and the data; None if every node has them.
         hardware: what the runs train on.
-        lengths: those that pilot runs have found already.
+        lengths: the numbers of rounds within a budget that pilot runs have already measured.
     """
     ended = {} if definition.uses_pbt else _last_results(definition, kept or [])
     parameters = {
@@ -316,7 +322,7 @@ def trainable(
 
 
 def _units(definition: SweepDefinition, ended: Collection[str]) -> Units:
-    """Configurations as a scheduler of Ray Tune gets them."""
+    """Return a Ray Tune config for each configuration with all its seeds, shuffled if trials may be stopped early."""
     seeds = ",".join(map(str, definition.seeds))
     units = [{"trial": i, "seeds": seeds} | point for i, point in enumerate(definition.initial_points)]
     if not isinstance(definition.scheduler, (Asha, Median, OfRayTune)):
@@ -332,7 +338,7 @@ def _units(definition: SweepDefinition, ended: Collection[str]) -> Units:
 
 
 def _search(definition: SweepDefinition, kept: list[Run]) -> tuple[Any, int]:
-    """Return the search, and the number of trials that it is to propose."""
+    """Return the Ray Tune searcher (the user's, or Optuna's), and the number of trials that it is to propose."""
     ended = _last_results(definition, kept)
     known = [(result["values"], result["objective"]) for result in ended.values()]
     begun = {json.dumps(run.values): run.values for run in kept}
@@ -353,7 +359,7 @@ def _tuner(
     units: Units,
     hardware: Hardware,
 ) -> tune.Tuner:
-    """A new tuner of a trainable."""
+    """Build a new ``tune.Tuner`` for the trainable ``made``, with the sweep's searcher and scheduler."""
     if definition.sampler:
         search = SweepStages("objective", definition.mode)
         samples = -1
@@ -365,15 +371,15 @@ def _tuner(
     else:
         search, samples = _search(definition, kept)
         point = {"trial": -1, "seeds": ",".join(map(str, definition.seeds))}
-    # The autoscaler serves every trial that waits.
-    most = hardware.most if capacity.growth() else definition.block.concurrent
+    # The autoscaler adds nodes for every pending trial, so their number must be limited.
+    max_concurrent = hardware.most if capacity.growth() else definition.block.concurrent
     config = tune.TuneConfig(
         metric="objective",
         mode=definition.mode,
         num_samples=samples,
         scheduler=_scheduler(definition),
         search_alg=search,
-        max_concurrent_trials=None if definition.uses_pbt else most,
+        max_concurrent_trials=None if definition.uses_pbt else max_concurrent,
         reuse_actors=True,
         trial_dirname_creator=folder_name,
     )
@@ -413,7 +419,7 @@ def _quiet() -> Iterator[None]:
         logger.setLevel(logging.CRITICAL)
     try:
         with contextlib.ExitStack() as stack:
-            # Its usage statistics would import MLflow and W&B, which takes seconds. A Ray without them is as good.
+            # Its usage statistics would import MLflow and W&B, which takes seconds. A Ray without them needs no patch.
             with contextlib.suppress(ImportError):
                 stack.enter_context(ray_internals.NAMES.replace("tag_callbacks", lambda *_, **__: None))
             yield
@@ -426,7 +432,7 @@ def _quiet() -> Iterator[None]:
 def _tune_options(definition: SweepDefinition) -> Iterator[None]:
     """Set the options that Ray Tune reads from the environment."""
     options = {"RAY_AIR_NEW_OUTPUT": "0", "RAY_CHDIR_TO_TRIAL_DIR": "0"}
-    # Without this option, a search has one trial that waits for room.
+    # Without this option, Ray Tune lets a searcher have only one pending trial at a time.
     if not definition.initial_points and _PENDING not in os.environ:
         options[_PENDING] = str(definition.block.concurrent or definition.block.sample_count)
     elif definition.sampler and _PENDING not in os.environ:
@@ -442,7 +448,7 @@ def _tune_options(definition: SweepDefinition) -> Iterator[None]:
 
 
 def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, Any]]:
-    """The last result of each trial whose runs have all ended, by its identity."""
+    """Return the final Ray Tune result of each trial whose runs have all ended, keyed by the trial's ``identity``."""
     results = {}
     for trial, runs in group_by_trial(run for run in kept if run.status != "failed").items():
         groups = (
@@ -461,7 +467,10 @@ def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dic
 
 
 def _partial_rows(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[int, list[Any]]]:
-    """For each configuration whose seeds train together but have not all ended, the metrics of those that have."""
+    """Return the metric rows of finished seeds, for configurations whose seeds share a trial and have not all ended.
+
+    The outer key is the configuration as JSON, and the inner key is the seed.
+    """
     if definition.one_trial_per_seed or definition.uses_pbt:
         return {}
     groups = group_by_trial(run for run in kept if run.status in ("finished", "diverged")).values()
@@ -472,7 +481,7 @@ def _partial_rows(definition: SweepDefinition, kept: list[Run]) -> dict[str, dic
 
 
 def _last_result(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]:
-    """The last result of a trial, from its runs."""
+    """Rebuild the final Ray Tune result of a trial from its stored runs."""
     curves = [run.rows for run in runs]
     round = max(run.round for run in runs)
     statuses = {run.status for run in runs}

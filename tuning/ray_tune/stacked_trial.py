@@ -1,4 +1,4 @@
-"""A trial of several configurations with one seed, which train as a stack."""
+"""A Ray Tune trial that trains several configurations with one seed as a vectorised group."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Gives Ray Tune the trials of a search that goes from stage to stage."""
+"""A Ray Tune searcher that proposes trials in batches (stages), each after the previous one has ended."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the two kinds of trial have in common: their point and their process."""
+"""What single and vectorised trials share: the context of their process, and helpers that read their config."""
 
 from __future__ import annotations
 

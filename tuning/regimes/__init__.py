@@ -1,14 +1,16 @@
 """Scaling regimes: where a larger batch, cohort or other size stops helping, and which settings suit a larger run.
 
-probe.py               runs a search; regimes_config.py is its block; axis.py and experiments.py make its runs
-variant_search.py      tunes a variant on validation examples, and tests its winners
-value_search.py        tunes several fields at each value; regimes_grid_search.py and learning_rate_search.py are that
-                       of earlier releases
-trials.py              what counts of a run
-critical_size_fits.py  critical sizes and regimes; theory.py and noise_scale.py are second estimates
-scaling_laws.py        curves with intervals; prediction.py fits them to the settings, and tests them
-result.py              the findings; advice.py, scaling_law_texts.py, figure.py, regimes_report.py and files.py show
-                       them
+probe.py                 runs a search; regimes_config.py is its configuration; axis.py and experiments.py make its runs
+variant_search.py        tunes a variant on validation examples, and tests its winners
+value_search.py          tunes several fields at each value; stages.py decides which trials run concurrently
+learning_rate_search.py  tunes the learning rate alone on a grid, for ../legacy/regimes_grid_search.py
+trials.py                scores runs by the cost of a target, or by a metric at a budget
+critical_size_fits.py    critical sizes and regimes; theory.py and noise_scale.py are second estimates
+scaling_laws.py          curves with intervals; setting_laws.py fits them to the best hyperparameters, and prediction.py
+                         validates them
+progress.py              reports the progress of a search
+result.py                the findings; advice.py, scaling_law_texts.py, figure.py, regimes_report.py and files.py show
+                         them
 """
 
 import sys

@@ -1,4 +1,4 @@
-"""The table of a probe of scaling, and advice on which value to use."""
+"""Formats the results of a search of regimes as a table, with advice on which value of the axis to use."""
 
 from __future__ import annotations
 

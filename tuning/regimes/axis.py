@@ -1,4 +1,4 @@
-"""The axis of a search: the experiment at each of its values, and its words."""
+"""The axis of a search of regimes, such as the batch size: the experiment at each value, and its name in reports."""
 
 from __future__ import annotations
 

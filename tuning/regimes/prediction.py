@@ -1,4 +1,4 @@
-"""Tests the laws of the best settings against tuning and against keeping the settings, and predicts."""
+"""Validates the scaling laws of the best hyperparameters against retuning and against reuse, and predicts with them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Results of a probe of scaling."""
+"""The results of a search of regimes, for each variant and as a whole."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The laws of a search, their test and their predictions, in words."""
+"""Describes the fitted scaling laws, their validation and their predictions in words."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A law for the best value of each tuned field along an axis.
+"""Fits a scaling law to the best value of each tuned hyperparameter along an axis.
 
 A law is fitted to all trials near the best of each value, as in Step Law (https://arxiv.org/abs/2503.04715): where
 many settings are about as good, the winner alone is mostly chance.

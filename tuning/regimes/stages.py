@@ -1,4 +1,4 @@
-"""Which trials of a search of regimes go side by side. That depends on its block, and never on the hardware."""
+"""Decides which trials of a search of regimes run concurrently, from its configuration and never from the hardware."""
 
 from __future__ import annotations
 

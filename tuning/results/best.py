@@ -1,4 +1,4 @@
-"""The best configuration of a sweep, as an experiment that gives the value that won."""
+"""Finds the best configuration of a sweep, and builds an experiment that reproduces its winning result."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ class NoBest(ConfigError):
 
 
 class Best:
-    """The configuration in the first row of a sweep's table.
+    """The top-ranked configuration of a sweep, with its experiment and descriptions of its result.
 
     Args:
         runs: runs that have ended.
         definition: the sweep.
 
     Raises:
-        NoBest: it has no value.
+        NoBest: no configuration has a value of the metric.
     """
 
     def __init__(self, runs: list[Run], definition: SweepDefinition) -> None:
@@ -49,20 +49,23 @@ class Best:
         self._rows = self._run.deciding_rows(block.metric, definition.mode, block.at)
 
     def experiment(self) -> Simulation:
-        """Return the experiment of its first seed. Unless it ranks at a target, that ends where its value was taken."""
+        """Return the best configuration's experiment with its first seed.
+
+        The experiment ends in the round at which the run was scored, unless the sweep ranks at a target.
+        """
         experiment = experiment_of_run(self._definition, self._run.values, self._run.seed, self._run.length)
         row = self.early_end()
         return experiment if row is None else end_at(experiment, row)
 
     def early_end(self) -> run_scoring.Row | None:
-        """Return the row at which ``experiment`` must end; None if it goes on to its own end."""
+        """Return the row of metrics at which ``experiment`` must stop early; None if it runs to its usual end."""
         if run_scoring.target_of(self._definition.block.at) or not self._rows[-1]["round"]:
             return None
         is_last = self._rows[-1] is self._run.rows[-1] and self._run.status == "finished"
         return None if is_last else self._rows[-1]
 
     def describe_lengths(self) -> str:
-        """Return a sentence if its noise or a schedule is planned for other rounds than are ranked."""
+        """Return a warning if privacy noise or a schedule was planned for more rounds than were scored; else ""."""
         at = self._definition.block.at
         if at == "best" or not self._rows or self._run.status == "stopped":
             return ""
@@ -78,7 +81,7 @@ class Best:
         )
 
     def describe_result(self) -> str:
-        """Return its values and its result in one line."""
+        """Return one line with the best hyperparameter values and the metric's mean over seeds."""
         block = self._definition.block
         seeds = len(self._definition.seeds)
         runs = len(self._runs)
@@ -110,19 +113,19 @@ class Best:
         first = self._rows[0]["round"]
         last = self._rows[-1]["round"]
         rounds = f"in round {last}" if first == last else f"as the mean of rounds {first} to {last}"
-        said = (
+        sentence = (
             f"This file has seed {run.seed}, and gives {run_scoring.mean_of(self._rows, metric):.6g} {rounds}"
         )
         if run.device == "cuda":
-            return [f"{said}, but for the rounding of a GPU, which training can amplify."]
+            return [f"{sentence}, but for the rounding of a GPU, which training can amplify."]
         if run.history:  # only a trial of Ray Tune that trains alone has one
-            return [f"{said}."]
-        return [f"{said}, but for the rounding of vectorised runs, which training can amplify."]
+            return [f"{sentence}."]
+        return [f"{sentence}, but for the rounding of vectorised runs, which training can amplify."]
 
 
 def end_at(experiment: Simulation, row: run_scoring.Row) -> Simulation:
-    """Return an experiment that trains as this one does, and ends with a row of its metrics."""
-    if plans_noise(experiment):  # fewer rounds would get less noise
+    """Return a copy of an experiment that trains identically, but stops at the given row of its metrics."""
+    if plans_noise(experiment):  # with fewer rounds, the privacy noise would be calibrated lower
         return experiment.replaced(stop=(*experiment.stop, Stop(client_updates=row["client_updates"])))
     return experiment.replaced(rounds=min(experiment.rounds, int(row["round"])))
 
@@ -137,10 +140,8 @@ def why_no_best(runs: list[Run], outline: SweepOutline, where: str = "sweep.at")
         [metric] = target
         best = max if direction(metric) == "max" else min
         values = [value for run in ended if math.isfinite(value := nearest(run.rows, target))]
-        came = f", the best was {with_unit(metric, best(values))}" if values else ""
-        return (
-            f"No run reached {in_words(target)}{came}. Raise rounds, or choose an easier target in {where}."
-        )
+        closest = f", the best was {with_unit(metric, best(values))}" if values else ""
+        return f"No run reached {in_words(target)}{closest}. Raise rounds, or choose an easier target in {where}."
     if ended and (budget := run_scoring.budget_of(block.at)):
         return (
             f"No configuration was measured within {ranking.budget_in_words(budget)} with all its seeds. Raise the "

@@ -1,4 +1,4 @@
-"""Finds varied fields that change what a metric means, and says so."""
+"""Finds varied fields that change what a metric means, such as the loss function, and explains the ranking."""
 
 from __future__ import annotations
 

@@ -116,7 +116,7 @@ def rank_trial(runs: list[Run], outline: SweepOutline) -> tuple[tuple[float, ...
 
 
 def further_columns(outline: SweepOutline, columns: Sequence[str], measured: Collection[str]) -> list[str]:
-    """Return the columns that a table has beside the metric, given those that the runs measure."""
+    """Return the extra columns shown beside the metric: those asked for, and the privacy columns in ``measured``."""
     named = [*outline.block.columns, *columns, *(name for name in PRIVACY if name in measured)]
     return [name for name in dict.fromkeys(named) if name not in (outline.block.metric, *outline.spaces)]
 
@@ -129,6 +129,7 @@ def fields_at_edge(table: pd.DataFrame, runs: list[Run], outline: SweepOutline) 
 
 
 def _edges(best: list[dict[str, Any]], tried: list[dict[str, Any]], outline: SweepOutline) -> tuple[str, ...]:
+    """Return the fields in which the ``best`` configurations have the smallest or largest value of those ``tried``."""
     is_adaptive = outline.block.search == "adaptive"
     return tuple(
         field
@@ -138,7 +139,7 @@ def _edges(best: list[dict[str, Any]], tried: list[dict[str, Any]], outline: Swe
 
 
 def _of_server(runs: list[Run], outline: SweepOutline) -> dict[str, float]:
-    """Mean and spread of the server's metric in the same rounds, if the sweep ranks by the clients' models."""
+    """Return the mean and standard deviation of the global model's metric, if the sweep ranks by clients' models."""
     block = outline.block
     name = block.metric.replace("client_", "", 1)
     if name == block.metric or not any(name in run.rows[0] for run in runs if run.rows):
@@ -147,11 +148,14 @@ def _of_server(runs: list[Run], outline: SweepOutline) -> dict[str, float]:
 
 
 def _in_same_rounds(name: str, runs: list[Run], outline: SweepOutline) -> dict[str, float]:
-    """Mean and spread of a column in the rounds that give the runs their values; a cost counts to the last of them."""
+    """Return the mean and standard deviation over runs of a column, in the rounds at which each run is scored.
+
+    A cumulative cost, such as bytes sent or ε, is read at the last of these rounds.
+    """
     block = outline.block
     deciding = [run.deciding_rows(block.metric, outline.mode, block.at) for run in runs]
-    is_spent = is_total(name) or name in PRIVACY
-    values = np.array([mean_of(rows[-1:] if is_spent else rows, name) for rows in deciding])
+    is_cumulative = is_total(name) or name in PRIVACY
+    values = np.array([mean_of(rows[-1:] if is_cumulative else rows, name) for rows in deciding])
     return {
         name: float(values.mean()),
         f"{name}_sd": float(values.std(ddof=1)) if len(runs) > 1 else math.nan,
@@ -159,7 +163,7 @@ def _in_same_rounds(name: str, runs: list[Run], outline: SweepOutline) -> dict[s
 
 
 def _value_round(run: Run, outline: SweepOutline) -> dict[str, float]:
-    """The round of a run's value as a column, where that may be any round."""
+    """Return the column ``value_round``, the round at which a run is scored; {} unless ``at`` may pick any round."""
     block = outline.block
     if not picks_round(block.at):
         return {}
@@ -167,6 +171,7 @@ def _value_round(run: Run, outline: SweepOutline) -> dict[str, float]:
 
 
 def _row(trial: int, runs: list[Run], outline: SweepOutline, more: Sequence[str]) -> dict[str, Any]:
+    """Return the summary row of one configuration over its seeds. The entry ``_rank`` is its sort key."""
     block = outline.block
     target = target_of(outline.block.at)
     values = np.array([run.value(block.metric, outline.mode, block.at) for run in runs])
@@ -176,9 +181,9 @@ def _row(trial: int, runs: list[Run], outline: SweepOutline, more: Sequence[str]
     finite = values[np.isfinite(values)]
     missed = len(values) - len(finite) if target and not unstable else 0
     counted = finite if missed else values
-    whole = not unstable and len(counted) > 0
-    mean = float(counted.mean()) if whole else math.nan
-    sd = float(counted.std(ddof=1)) if whole and len(counted) > 1 else math.nan
+    has_mean = not unstable and len(counted) > 0
+    mean = float(counted.mean()) if has_mean else math.nan
+    sd = float(counted.std(ddof=1)) if has_mean and len(counted) > 1 else math.nan
     rounds = min(run.round for run in runs)
     if missed:
         kind = _MISSED
@@ -198,7 +203,7 @@ def _row(trial: int, runs: list[Run], outline: SweepOutline, more: Sequence[str]
     # Means over different seeds or rounds cannot be compared, and the better configurations got more of them.
     extent = {_COMPLETE: len(runs), _STOPPED: rounds}.get(kind, 0)
     # Many runs reach a target in the same round, which would leave an adaptive search without a direction.
-    ahead = _overshoot(runs, outline) if block.search == "adaptive" else 0.0
+    overshoot = _overshoot(runs, outline) if block.search == "adaptive" else 0.0
     return {
         "trial": trial,
         **runs[-1].values,
@@ -217,14 +222,14 @@ def _row(trial: int, runs: list[Run], outline: SweepOutline, more: Sequence[str]
             unstable + missed / len(runs),
             -extent,
             order,
-            -ahead,
+            -overshoot,
             trial,
         ),
     }
 
 
 def _overshoot(runs: list[Run], outline: SweepOutline) -> float:
-    """How far beyond the target the runs are when they reach it, on average; 0 if there is none."""
+    """Return by how much the runs exceed the target when they reach it, on average; 0 if there is no target."""
     for column, value in (target_of(outline.block.at) or {}).items():
         beyond = abs(_in_same_rounds(column, runs, outline)[column] - value)
         return beyond if math.isfinite(beyond) else 0.0
@@ -232,19 +237,21 @@ def _overshoot(runs: list[Run], outline: SweepOutline) -> float:
 
 
 def _distance(run: Run, target: dict[str, float]) -> float:
-    """The distance between a run's best value and a target."""
+    """Return the distance between a run's best value and a target; infinite if the run has no finite value."""
     apart = abs(nearest(run.rows, target) - next(iter(target.values())))
     return apart if math.isfinite(apart) else math.inf
 
 
 def _as_table(rows: list[dict[str, Any]], fields: list[str]) -> pd.DataFrame:
-    """A table whose varied fields keep null, and which a Parquet file can hold: all numbers, or all text."""
+    """Return rows as a DataFrame fit for Parquet: each varied field is all numbers or all text, and keeps None."""
     table = pd.DataFrame(rows)
     for field in fields if rows else ():
         values = [row[field] for row in rows]
         given = {repr(value): value for value in values if value is not None}
         kinds = {float if type(value) is int else type(value) for value in given.values()}
-        if len(kinds) > 1 or len(set(given.values())) < len(given):  # a cohort of 1 is not one of 1.0
+        if len(kinds) > 1 or len(set(given.values())) < len(
+            given
+        ):  # 1 (a count) must stay distinct from 1.0 (a share)
             values = [None if value is None else str(value) for value in values]
         table[field] = pd.Series(values, dtype=object if None in values else None)
     return table
@@ -271,7 +278,7 @@ def line(run: Run, definition: SweepDefinition, told: set[str] | None = None) ->
 
 
 def _result_text(run: Run, outline: SweepOutline, value: str) -> str:
-    """The result of a finished run; if it missed its target, its best value."""
+    """Return ``value`` as the result of a finished run, or say that it missed its target or lacks the metric."""
     block = outline.block
     if math.isfinite(run.value(block.metric, outline.mode, block.at)):
         return value
@@ -287,7 +294,7 @@ def table_with_units(table: pd.DataFrame, outline: SweepOutline, columns: Sequen
     Args:
         table: result of ``summary_table``, or its head.
         outline: the sweep.
-        columns: those that ``summary_table`` was given.
+        columns: the extra columns that ``summary_table`` was given.
     """
     from ..search.spaces import names
 
@@ -298,8 +305,8 @@ def table_with_units(table: pd.DataFrame, outline: SweepOutline, columns: Sequen
     at = outline.block.which
     better = "larger" if outline.mode == "max" else "smaller"
     title = f"{outline.name}: {at} {label(metric)} ({better} is better), {spread}"
-    whole = table[(table[["stopped", "diverged", "failed"]] == 0).all(axis=1)]
-    if "rounds" not in outline.spaces and len(set(whole["rounds_done"])) > 1:
+    finished = table[(table[["stopped", "diverged", "failed"]] == 0).all(axis=1)]
+    if "rounds" not in outline.spaces and len(set(finished["rounds_done"])) > 1:
         title += "; runs ended after different rounds (rounds done: the fewest of its seeds)"
     more = further_columns(outline, columns, table.columns)
     rounds = {"rounds_done": "rounds done"}
@@ -332,14 +339,14 @@ def _format_value(metric: str, value: float) -> str:
 
 
 def further_cell(name: str, row: dict[Any, Any]) -> str:
-    """Return a further column of a row of ``summary_table`` with its unit, and its spread if there is any."""
+    """Format an extra column of a ``summary_table`` row with its unit, and its standard deviation if there is one."""
     mean = float(row.get(name, math.nan))
     sd = float(row.get(f"{name}_sd", math.nan))
     return with_spread(name, mean, sd or math.nan) if math.isfinite(mean) else "–"
 
 
 def metric_cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
-    """Return mean and spread of the metric in one unit, or how the runs ended."""
+    """Format the metric of a ``summary_table`` row as mean ± standard deviation, or say why it has no value."""
     mean = float(row[metric])
     sd = float(row[f"{metric}_sd"])
     for status in ("failed", "diverged"):

@@ -1,4 +1,4 @@
-"""What qualifies the best configuration of a sweep: ties, values at an edge, and too few seeds."""
+"""Caveats about the best configuration of a sweep: ties, values at the edge of a range, and too few seeds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A search in stages, which proposes the configurations from which a model of the trials so far expects most.
+"""Bayesian optimisation in batches: proposes the configurations that a surrogate model finds most promising.
 
 The first stage has the experiment's own values, the method's special case, and quasi-random draws from the ranges. Each
 later one maximises the expected improvement (Jones, Schonlau, Welch, 1998), among candidates around the best trials

@@ -1,4 +1,4 @@
-"""The values that an adaptive search may try, numbered along each space.
+"""Maps each search space to a numeric axis, whose positions are the round values that an adaptive search may try.
 
 They are round numbers that do not depend on where the search began, so two searches that end near the same optimum
 choose the same value.

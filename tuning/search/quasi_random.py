@@ -1,4 +1,4 @@
-"""Draws that cover a cube evenly. They depend on raysim's streams alone, so no release of SciPy changes them."""
+"""Halton points that cover the unit cube evenly. They use only raysim's random streams, so SciPy cannot change them."""
 
 from __future__ import annotations
 

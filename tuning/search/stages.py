@@ -1,7 +1,11 @@
-"""The search of a sweep. An adaptive one goes from stage to stage, and at last gives its best trials further seeds.
+"""Decides which runs a sweep makes, through an ask-and-tell interface.
+
+An adaptive search proposes configurations in batches, called stages, and finally reruns its best ones, the finalists,
+on extra seeds. A special case is another variant that equals this one at neutral values, as FedAvg is FedAvgM with
+momentum 0 and server learning rate 1; its best configuration is tried too.
 
 Every run is stored with its configuration. A sweep that is resumed takes these as they are, so it goes on in the same
-way on another machine or with another release. The model is asked only for configurations that have no run.
+way on another machine or with another release. The surrogate model is asked only for trials without a run.
 """
 
 from __future__ import annotations
@@ -26,11 +30,11 @@ if TYPE_CHECKING:
     from ..sweeps.definition import Key, SweepDefinition
 
 FINALS = 3  # the most groups of finalists
-USUAL_TRIALS = 6  # of a search of open length, and as many again for each field
+USUAL_TRIALS = 6  # a search that runs until it converges takes about this many, plus as many per field
 
 
 class Proposal(NamedTuple):
-    """A run that a search asks for. Its fields are the first three of the ``Run`` that answers it."""
+    """A run that a search asks for. Its fields are the first three of the ``Run`` that holds its result."""
 
     trial: int
     seed: int
@@ -53,7 +57,7 @@ class SearchState:
         special: the numbers of its special cases' winners. They become finalists last, but run beside the first ones.
         stored: by number, the configurations that have runs in its folder.
         rechecked: the numbers of those that have runs with further seeds there.
-        is_earlier: an earlier release began it, so it chooses the winner in that release's way.
+        is_earlier: a legacy release began the search, so the winner is chosen as that release did.
         refinement: what follows the finalists' runs if these are noisy.
         has_ended: there is no further stage.
         winner: the best configuration of an adaptive search that has ended; None if all runs failed.
@@ -104,7 +108,7 @@ class StagedSearch:
         return [self._queue.pop(key) for key in keys]
 
     def tell(self, runs: Iterable[Run]) -> None:
-        """Take runs that have ended, also those that diverged or failed. They are not asked for afterwards."""
+        """Record runs that have ended, including those that diverged or failed. ``ask`` will not return them."""
         for run in runs:
             self._results[run.key] = run
             self._pending.discard(run.key)
@@ -122,7 +126,7 @@ class StagedSearch:
 
     @property
     def due(self) -> list[Key]:
-        """The runs of all stages so far, seed by seed."""
+        """The (trial, seed) keys of all runs proposed so far, whether or not they have ended, grouped by seed."""
         return self._list_runs(self._with_further_seeds)
 
     @property
@@ -143,11 +147,11 @@ class StagedSearch:
         return of_all + of_finalists + extra
 
     def has_result(self, key: Key) -> bool:
-        """Return whether it has been told of a run. Failures from before it was resumed do not count."""
+        """Return whether a run's result was passed to ``tell``. Failures from before resuming do not count."""
         return key in self._results
 
     def is_refinement(self, key: Key) -> bool:
-        """Return whether a run that is due belongs to the refinement. Stored runs must say so."""
+        """Return whether a proposed run belongs to the refinement. This flag is stored with the run."""
         return self.state.refinement is not None and key not in self.state.refinement.earlier
 
     @property
@@ -162,7 +166,7 @@ class StagedSearch:
 
     @property
     def expected_total(self) -> int:
-        """The likely number of runs. A search of open length usually ends far below its limit."""
+        """The likely number of runs. A search that runs until it converges usually ends far below its limit."""
         block = self.definition.block
         if not block.is_open_ended or self.state.refinement:
             return self.total
@@ -172,14 +176,14 @@ class StagedSearch:
 
     @property
     def phase(self) -> str:
-        """What its latest stage does."""
+        """The purpose of the latest stage: "tuning", "rechecking" (finalists on extra seeds) or "refining"."""
         if self.state.refinement:
             return "refining"
         return "rechecking" if self.state.finalists else "tuning"
 
     @property
     def depth(self) -> int:
-        """A number that is larger than that of each special case."""
+        """The length of the longest chain of special cases below this search; sorting by it puts them first."""
         return max((1 + case.depth for case in self.special_cases), default=0)
 
     # ---- beginning and resuming --------------------------------------------------------------------------------
@@ -206,7 +210,8 @@ class StagedSearch:
 
         Args:
             runs: the stored runs. Those whose results still count must also be passed to ``tell``.
-            has_same_budget: whether they were made with its trials and further seeds, so that its finalists stand too.
+            has_same_budget: whether the numbers of trials and extra seeds are unchanged, so that the stored finalists
+                remain valid too.
         """
         definition = self.definition
         state = self.state
@@ -226,7 +231,7 @@ class StagedSearch:
         self._queue_due_runs()
 
     def resume(self, runs: Iterable[Run]) -> None:
-        """Go on with these results alone. Runs that failed or never came back will be asked for again."""
+        """Replace all known results by these runs. Runs that failed or never ended will be asked for again."""
         self._results = {run.key: run for run in runs if run.status != "failed"}
         self._queue_due_runs()
 
@@ -266,7 +271,7 @@ class StagedSearch:
         order = summary_table(ended, self.definition.outline)["trial"].tolist()
         trials = group_by_trial(ended)
         if state.refinement is None:
-            if self._awaits_special_case():  # which of them ends first must not change the stacks
+            if self._awaits_special_case():  # the order in which they end must not change the grouping
                 return False
             winners = self._winners_of_special_cases()
             state.special = [trial for trial, point in enumerate(state.points) if point in winners]
@@ -281,7 +286,7 @@ class StagedSearch:
         return False
 
     def _begin_refinement(self, trials: Trials, order: list[int]) -> Refinement | None:
-        """Return the refinement if the search needs one. A written number of trials or of further seeds is exact."""
+        """Return a refinement if the finalists' results are noisy, unless the user fixed the trials or extra seeds."""
         state = self.state
         block = self.definition.block
         if state.is_earlier or not block.is_open_ended or block.recheck is not None:
@@ -297,38 +302,43 @@ class StagedSearch:
         state = self.state
         points = state.points
         assert sampler is not None
-        room = state.max_trials - len(points)
-        size = min(sampler.at_once - (len(points) - len(sampler.first_stage())) % sampler.at_once, room)
+        trials_left = state.max_trials - len(points)
+        size = min(
+            sampler.at_once - (len(points) - len(sampler.first_stage())) % sampler.at_once, trials_left
+        )
         stored = [state.stored[i] for i in range(len(points), len(points) + size) if i in state.stored]
         if len(stored) == size:
             return stored
         trials = group_by_trial(ended)
         scores = scores_of(trials, block, self.definition.mode)
         best = trials[scores.index(min(scores))][0]
-        judged = next(iter(run_scoring.target_of(block.at) or ()), block.metric)
-        is_stuck = run_scoring.is_stuck(best.rows, judged)
+        column = next(iter(run_scoring.target_of(block.at) or ()), block.metric)
+        is_stuck = run_scoring.is_stuck(best.rows, column)
         winners = [point for point in self._winners_of_special_cases() if point not in points]
         # Their trials are kept free whether or not they have ended, since that must not change the search.
         reserved = len(self.special_cases)
-        has_settled = block.is_open_ended and sampler.has_settled(points, scores, is_stuck)
-        if has_settled and not (state.is_earlier or sampler.is_wide) and room > reserved:
-            checks = sampler.last_checks(points, scores, FINALISTS)[: min(size, room - reserved)]
+        has_converged = block.is_open_ended and sampler.has_settled(points, scores, is_stuck)
+        if has_converged and not (state.is_earlier or sampler.is_wide) and trials_left > reserved:
+            checks = sampler.last_checks(points, scores, FINALISTS)[: min(size, trials_left - reserved)]
             if checks:
                 return _with_stored(checks, len(points), state.stored)
         # An earlier release went on for longer, and may have left a stage half done.
         if state.is_earlier and stored and len(points) not in state.stored:
-            has_settled = False
-        if has_settled or room <= reserved:
+            has_converged = False
+        if has_converged or trials_left <= reserved:
             if self._awaits_special_case() and not stored:
                 return None
-            if winners or has_settled:
+            if winners or has_converged:
                 return _with_stored(winners[:size], len(points), state.stored) or stored[:1]
             reserved = 0
         new = sampler.next_stage(points, scores, size, is_stuck)
-        return _with_stored(new[: room - reserved], len(points), state.stored)
+        return _with_stored(new[: trials_left - reserved], len(points), state.stored)
 
     def _next_finalists(self, trials: Trials, order: list[int]) -> list[int]:
-        """The best learning rate on one seed is often close to divergence, and may lose on others."""
+        """Return the next trials to rerun on extra seeds; [] if there are none.
+
+        The best learning rate on one seed is often close to divergence, and may lose on others.
+        """
         finalists = self.state.finalists
         if not self.definition.block.rechecks:
             return []
@@ -351,19 +361,19 @@ class StagedSearch:
 
 
 def as_special_case(definition: SweepDefinition, point: Point | None) -> Point | None:
-    """Return the configuration with some values, and neutral ones for the rest; None if there is none."""
+    """Complete a special case's configuration with the neutral values of the other fields; None if that is invalid."""
     if definition.sampler is None or point is None or not point.keys() < definition.spaces.keys():
         return None
     values = definition.sampler.neutral | point
     for path, space in definition.spaces.items():
         if path not in values or not (space.holds(values[path]) or space.size == math.inf):
             return None
-    whole = {path: values[path] for path in definition.spaces}
-    return whole if definition.admits(whole) else None
+    completed = {path: values[path] for path in definition.spaces}
+    return completed if definition.admits(completed) else None
 
 
 def _with_stored(proposed: list[Point], first: int, stored: dict[int, Point]) -> list[Point]:
-    """The configurations from a number on: the stored ones, and in their gaps those that are proposed."""
+    """Return configurations for the trial numbers from ``first`` on: stored ones, with the gaps filled by proposals."""
     others = [point for point in proposed if point not in stored.values()]
     numbers = range(first, first + len(proposed))
     return [stored[i] if i in stored else (others.pop(0) if others else proposed[i - first]) for i in numbers]

@@ -1,4 +1,4 @@
-"""What the trials so far say about other configurations: their scores, and their chance not to diverge.
+"""The surrogate model of an adaptive search: predicts a configuration's score, and its chance not to diverge.
 
 Shapes are those of ``gaussian_process.py``.
 """

@@ -1,4 +1,8 @@
-"""Resume a sweep, possibly a changed one. A stored run counts if and only if its experiment's record is the same."""
+"""Resumes a sweep, possibly after its definition has changed, by matching stored runs to the new configurations.
+
+A record (``ExperimentRecord``) identifies an experiment by its fields and by digests of its code and data. A stored run
+is reused if and only if its record equals that of a configuration.
+"""
 
 from __future__ import annotations
 
@@ -34,11 +38,11 @@ Point = dict[str, Any]
 
 
 class Records:
-    """The records of a sweep's configurations.
+    """Computes and caches the ``ExperimentRecord`` of each configuration of a sweep.
 
     Args:
         definition: the sweep.
-        digests: those that are known already.
+        digests: a cache of the digests of code and data that have been computed already.
     """
 
     def __init__(self, definition: SweepDefinition, digests: Digests | None = None) -> None:
@@ -49,7 +53,7 @@ class Records:
     def of_point(self, point: Point, built: Simulation | None = None) -> ExperimentRecord | None:
         """Return the record of a configuration, with seed 0; None if it cannot be built, or lacks its files.
 
-        A caller that has ``built`` that experiment saves building it again.
+        Pass the experiment as ``built`` if it exists already, to avoid building it again.
         """
         name = json.dumps(point)
         if name not in self._known:
@@ -88,10 +92,10 @@ def match_stored_runs(
     Args:
         there: the recorded sweep.yaml.
         text: sweep.yaml of the new sweep.
-        search: that of the new sweep, in its first stage. It goes on as far as the runs take it.
+        search: the new sweep's search, in its first stage. It is advanced through the stages that have stored runs.
         runs: runs that have ended.
         folder: the sweep's folder.
-        records: those of the new sweep.
+        records: the records of the new sweep's configurations.
 
     Raises:
         ConfigError: a difference affects every run; the message has its path and both values.
@@ -116,8 +120,8 @@ def match_stored_runs(
     if not (changes or is_reranked) and stored.searches_alike():
         search.restore_trials(runs, stored.has_same_budget())
     while True:
-        placed = _renumber_runs(ended, search, records, ranks_alike)
-        search.resume(placed)
+        renumbered = _renumber_runs(ended, search, records, ranks_alike)
+        search.resume(renumbered)
         if not search.advance():
             break
     if longer:
@@ -127,10 +131,10 @@ def match_stored_runs(
             PerformanceWarning,
             stacklevel=2,
         )
-        return [run for run in placed if run.trial >= 0]
-    _warn_of_repeated(ended, placed, search, records, folder)
+        return [run for run in renumbered if run.trial >= 0]
+    _warn_of_repeated(ended, renumbered, search, records, folder)
     is_same_sweep = not (changes or stored.block_changes() or is_reranked)
-    return None if is_same_sweep and _values_by_run(placed) == _values_by_run(ended) else placed
+    return None if is_same_sweep and _values_by_run(renumbered) == _values_by_run(ended) else renumbered
 
 
 def _values_by_run(runs: list[Run]) -> dict[tuple[int, int], str]:
@@ -141,7 +145,7 @@ def _values_by_run(runs: list[Run]) -> dict[tuple[int, int], str]:
 
 
 def _is_overwritten(change: config.Difference, stored: StoredSweep) -> bool:
-    """Return whether both sweeps put numbers of their own in the place of a number that has changed."""
+    """Return whether a changed number is irrelevant, because both the old and the new sweep vary that field."""
     both = (
         change.path in stored.new.spaces
         and stored.stored_block is not None
@@ -159,7 +163,7 @@ def _is_varied(change: config.Difference, varied: set[str]) -> bool:
 
 
 def _require_same(changes: list[config.Difference], stored: StoredSweep) -> str:
-    """Refuse a change that invalidates all runs, as a likely mistake. Return a text on added rounds, or ""."""
+    """Raise on a change that invalidates all runs, as a likely mistake. Return a text on added rounds, or ""."""
     longer = ""
     folder = stored.folder
     for change in (change for change in changes if not _is_varied(change, stored.varied_fields)):
@@ -187,7 +191,7 @@ def _require_same(changes: list[config.Difference], stored: StoredSweep) -> str:
 def _require_same_pbt(
     changes: list[config.Difference], runs: list[Run], records: Records, folder: Path | str
 ) -> None:
-    """Refuse any change of a sweep whose trials continue from each other's models."""
+    """Raise on any change to a sweep with population-based training, whose trials continue from each other's models."""
     for run in () if changes else runs:
         record = records.of_run(run)
         if run.record and record and key_of(run) not in record.keys:
@@ -211,7 +215,7 @@ def key_of(run: Run) -> str | None:
 
 
 def _points_for(runs: list[Run], search: StagedSearch) -> Sequence[Point]:
-    """The sweep's configurations; for a search, those of the stored runs that it could have drawn."""
+    """Return the sweep's configurations; if none is known in advance, those of stored runs that lie in its spaces."""
     if search.points:
         return search.points
     definition = search.definition
@@ -224,7 +228,7 @@ def _points_for(runs: list[Run], search: StagedSearch) -> Sequence[Point]:
 def _numbers_by_key(
     points: Sequence[Point], runs: list[Run], search: StagedSearch, records: Records
 ) -> dict[str, list[int]]:
-    """The configurations that have each record, under any name that the user's script may have had."""
+    """Map each record key to the indices of its configurations, under any module name the user's script has had."""
     numbers: dict[str, list[int]] = {}
 
     def find_others() -> list[Run]:
@@ -242,39 +246,39 @@ def _numbers_by_key(
 
 
 def _renumber_runs(runs: list[Run], search: StagedSearch, records: Records, ranks_alike: bool) -> list[Run]:
-    """Give each run the number and the values of a configuration with its record, or else a negative number."""
+    """Give each run the index and values of a configuration with the same record, or else a negative index."""
     definition = records.definition
     points = _points_for(runs, search)
     numbers = _numbers_by_key(points, runs, search, records)
     due = set(search.due) if definition.sampler else None
-    placed: dict[tuple[int, int], Run] = {}
-    aside: dict[tuple[str, int], Run] = {}
+    matched: dict[tuple[int, int], Run] = {}
+    unused: dict[tuple[str, int], Run] = {}
     for run in sorted(runs, key=lambda run: run.trial < 0):
         if run.status == "stopped" and not ranks_alike:
             continue
         key = key_of(run)
-        free = [number for number in numbers.get(key or "", ()) if (number, run.seed) not in placed]
+        free = [number for number in numbers.get(key or "", ()) if (number, run.seed) not in matched]
         free = [number for number in free if due is None or (number, run.seed) in due]
         if free and (due or run.seed in definition.seeds):
             number = next((number for number in free if points[number] == run.values), free[0])
-            placed[number, run.seed] = replace(
+            matched[number, run.seed] = replace(
                 run,
                 trial=number,
                 values=points[number],
                 is_refinement=search.is_refinement((number, run.seed)),
             )
         elif key:
-            aside.setdefault((key, run.seed), run)
+            unused.setdefault((key, run.seed), run)
     # A scheduler judges the mean over seeds, so a stopped trial is kept only if all its seeds stopped together.
-    groups = group_by_trial(placed.values())
-    whole = {
+    groups = group_by_trial(matched.values())
+    complete_trials = {
         n for n, group in groups.items() if len(group) == len(definition.seeds) and ended_together(group)
     }
-    counting = [run for run in placed.values() if run.status != "stopped" or run.trial in whole]
+    counting = [run for run in matched.values() if run.status != "stopped" or run.trial in complete_trials]
     counting = [
         run for run in counting if not legacy_sweeps.was_stopped_blindly(run, definition.block.metric)
     ]
-    return [*counting, *(replace(run, trial=-1 - i) for i, run in enumerate(aside.values()))]
+    return [*counting, *(replace(run, trial=-1 - i) for i, run in enumerate(unused.values()))]
 
 
 def _describe_difference(run: Run, point: Point, records: Records) -> list[config.Difference]:

@@ -1,4 +1,4 @@
-"""The folder of a sweep.
+"""Reads, writes and locks the folder of a sweep, which holds these files.
 
 sweep.yaml       the experiment and the block `sweep` with every field
 trials.jsonl     a line for each run with the record of its experiment, written when it ends
@@ -8,12 +8,12 @@ shorter.jsonl    the runs that were finished before the sweep got more rounds
 best.yaml        the experiment of the best configuration
 sweep.png        the figure
 progress.json    how far the sweep has come
-report.json      the answer, also as report.txt: see _experiment/storage/report_files.py
+report.json      the report, also as report.txt: see _experiment/storage/report_files.py
 tune/            Ray Tune's own folder, if it was used
 .checkpoints/    without Ray Tune, the state of unfinished runs
 loggers.json     ids of the sweep in loggers
 lock             locked by the process that runs the sweep; has its pid
-owner.json       behind a URL, in place of the lock: see _experiment/storage/url_mirror.py
+owner.json       replaces the lock if the folder is at a URL: see _experiment/storage/url_mirror.py
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from .run_records import Run, as_line, read
 DATA = "# data "
 """Prefix of the last line of sweep.yaml, which holds a digest of the data files."""
 IN_DATA_LINE = ("data", "devices", "test sets")
-"""The digests in that line, as far as the experiment has such files."""
+"""The names of the digests in that line. Each is present only if the experiment has such files."""
 OWNERS = "# owners "
 """Prefix of the line before it, with a digest of the examples' owners. Releases up to format 4 wrote none."""
 NEXT = "sweep.yaml.next"
@@ -90,6 +90,7 @@ class Folder:
         return self.path / LOG
 
     def _store(self, *names: str) -> None:
+        """Upload files from the local working copy, if the folder is at a URL."""
         assert self._working is not None, "it was written to"
         self._working.store(*names)
 
@@ -158,7 +159,7 @@ class Folder:
             os.write(lock, str(os.getpid()).encode())
 
     def check_resume_options(self, resume: bool, fresh: bool) -> None:
-        """Refuse contradictory options and folders with other files before anything is written.
+        """Reject contradictory options, and a folder with unrelated files, before anything is written.
 
         Args:
             resume: continue the sweep in the folder.
@@ -178,7 +179,7 @@ class Folder:
             raise ConfigError(
                 f"There is no sweep in {self.place} to resume. Leave out --resume to start one."
             )
-        # Here, since at a URL the lock would take the sweep from a process that runs it.
+        # Checked before locking, since locking a URL would take the sweep over from a process that is running it.
         if isinstance(self.place, str) and self.exists and not (resume or fresh or self.empty):
             raise self._occupied_error()
 
@@ -309,8 +310,8 @@ class Folder:
             )
         if not self.exists:
             lacks = LOG if "sweep.yaml" in file_io.entries(self.place) else "sweep.yaml"
-            there = isinstance(self.place, str) or self.place.exists()
-            problem = f"it has no {lacks}" if there else "it does not exist"
+            has_folder = isinstance(self.place, str) or self.place.exists()
+            problem = f"it has no {lacks}" if has_folder else "it does not exist"
             raise ConfigError(f"{self.place} is not a sweep's folder: {problem}.")
         following = text(self._source, NEXT)
         if following and f'"{digest_of(following)}"' in next(iter(self._lines()), ""):
@@ -351,7 +352,7 @@ class Folder:
         return [run for run in self._every_run() if run.trial >= 0]
 
     def spare_runs(self) -> list[Run]:
-        """Return the runs that the sweep has kept although it does not need them at present."""
+        """Return the stored runs that match no current configuration. They are kept, since a change may need them."""
         return [run for run in self._every_run() if run.trial < 0]
 
     def _every_run(self) -> list[Run]:
@@ -364,7 +365,7 @@ class Folder:
         sweep = self._sweep()
         for number, line in enumerate(self._lines(), 1):
             try:
-                run, of = read(line)
+                run, digest = read(line)
             except Damaged as error:
                 warnings.warn(
                     f"Line {number} of {self.place}/{LOG} is damaged, so its run will be repeated ({error}).",
@@ -372,7 +373,7 @@ class Folder:
                     stacklevel=2,
                 )
                 continue
-            if of not in (None, sweep):
+            if digest not in (None, sweep):
                 raise ConfigError(
                     f"Line {number} of {self.place}/{LOG} belongs to another sweep than {self.place}/sweep.yaml. "
                     "Restore that file, or start again with --fresh."

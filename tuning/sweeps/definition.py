@@ -56,7 +56,10 @@ class NotMeasured(ConfigError):
 
 
 def base_experiment(tree: dict[str, Any], over: dict[str, Any], is_adaptive: bool) -> Simulation:
-    """Build the experiment, using the first value of any varied field that it lacks, or a usual one if it is tuned."""
+    """Build the experiment that a sweep varies, filling in the varied fields that ``tree`` lacks.
+
+    Such a field gets the first value of its space, or its component's example value if it is tuned automatically.
+    """
     if is_adaptive or any(map(_is_automatic, over.values())):
         tree = with_starting_values(tree)
     try:
@@ -114,16 +117,16 @@ class SweepDefinition(ReleasedMembers):
     Attributes:
         initial_points: the configurations that are known before any run. ``StagedSearch`` has the later ones.
         sampler: proposes the configurations of an adaptive search, and keeps no results; None for other sweeps.
-        kinds: an experiment for each way in which the configurations are measured.
+        kinds: one experiment for each distinct way in which the configurations are evaluated.
         shared_metric: the column that takes the place of a loss that the sweep varies.
-        declared: the fields that it varies only because their parts declare them.
-        fits_lengths: False if an earlier release began it, whose runs are as they are written under any budget.
+        declared: the fields that it varies only because their components declare them tunable.
+        fits_lengths: whether the lengths of runs are adapted to a budget; False if a legacy release began the sweep.
 
     Raises:
         ConfigError: the message names the field, the value given and the values allowed.
     """
 
-    # The folder that it was read from, if its files may have moved with that.
+    # The folder that the sweep was read from, if it varies files that may have moved with that folder.
     _stored_in: Path | str | None = None
     fits_lengths = True
 
@@ -163,7 +166,7 @@ class SweepDefinition(ReleasedMembers):
     def _build_sampler(self) -> AdaptiveSearch:
         start = {}
         for path, space in self.spaces.items():
-            with contextlib.suppress(ConfigError):  # only another varied part has the field
+            with contextlib.suppress(ConfigError):  # the field exists only in another choice of component
                 start[path] = space.encode_value(field_at(self.base, path)[1])
         neutral = neutral_values(self.base, self.spaces)
         return AdaptiveSearch(
@@ -202,7 +205,7 @@ class SweepDefinition(ReleasedMembers):
                     raise ConfigError(f"Configuration {i} ({label(point)}): {error}") from None
 
     def _add_shared_metric(self) -> str | None:
-        """Return a column to rank by in place of a loss that the sweep varies, and have the runs measure it."""
+        """If the sweep varies the loss, add a metric that all runs share to the evaluation, and return its column."""
         by_function = self.base.evaluation.function is not None
         if by_function or not is_of_loss(self.block.metric) or not comparable.fields_of_loss(self.spaces):
             return None
@@ -215,7 +218,7 @@ class SweepDefinition(ReleasedMembers):
         return shared.column
 
     def resolve_metrics(self, block: SweepConfig) -> SweepConfig:
-        """Return a block with its metrics as the columns that this sweep's runs have."""
+        """Return a copy of the block whose metric names are replaced by the columns that this sweep's runs report."""
         if self.shared_metric and is_of_loss(block.metric):
             block = with_shared_metric(block, self.shared_metric, self.base)
         return with_columns(block, self.kinds)
@@ -254,7 +257,7 @@ class SweepDefinition(ReleasedMembers):
 
     @classmethod
     def read_stored(cls, text: str, place: Path | str, overrides: list[str] | None = None) -> SweepDefinition:
-        """Read the sweep.yaml of the folder ``place``, with the new places of files and code that have moved."""
+        """Read the sweep.yaml of the folder ``place``, updating the paths of files and code that have moved."""
         definition = with_moved_code(lambda text: cls.from_yaml(text, overrides, is_stored=True), text, place)
         definition.base = with_moved_paths(definition.base, place)
         if any(path.startswith(provenance.READERS) for path in definition.spaces):
@@ -282,7 +285,7 @@ class SweepDefinition(ReleasedMembers):
         return run_scoring.budget_of(self.block.at)
 
     def within_budget(self, point: dict[str, Any], seed: int | None = None) -> Simulation:
-        """Return a configuration's experiment. It ends at the budget in ``at`` if it must know its length."""
+        """Return a configuration's experiment, made to stop at the budget in ``at`` if it depends on its length."""
         experiment = self._as_written(point, seed)
         return budgets.within_if_needed(experiment, self.budget, self.spaces) if self.budget else experiment
 
@@ -321,12 +324,12 @@ class SweepDefinition(ReleasedMembers):
 
     @property
     def uses_pbt(self) -> bool:
-        """True if a run that diverged may continue from another's model."""
+        """True with population-based training, in which a run that diverged may continue from another's model."""
         return isinstance(self.scheduler, PBT)
 
 
 def with_point(definition: SweepDefinition, experiment: Simulation, point: dict[str, Any]) -> Simulation:
-    """Return another experiment with the values of a configuration."""
+    """Return a copy of ``experiment`` with the values of one of the sweep's configurations."""
     return with_changes(
         experiment, {path: definition.spaces[path].decode_value(v) for path, v in point.items()}
     )

@@ -1,4 +1,4 @@
-"""Refusals and warnings about a sweep's runs. None of them keeps a stored sweep from being read."""
+"""Errors and warnings about a sweep's runs. None of them keeps a stored sweep from being read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An open sweep as a search of a job. It runs stage by stage, or through Ray Tune."""
+"""Executes the remaining runs of a sweep, either stage by stage on the job's runner or through Ray Tune."""
 
 from __future__ import annotations
 
@@ -36,7 +36,9 @@ from .sweep_work import OpenSweep, has_runs_without_device, stacks_of, width_of,
 
 
 def search_of(sweep: OpenSweep) -> Search:
-    """Return what remains of a sweep. The searches of its special cases must come before it.
+    """Return the remaining work of a sweep as a ``Search`` that a job can schedule.
+
+    The job must list the searches of the sweep's special cases first, because this one waits for their results.
 
     Raises:
         ConfigError: no run measures the sweep's metric.
@@ -76,13 +78,13 @@ def _run_in_tune(sweep: OpenSweep, runner: Runner) -> None:
 
     definition = sweep.definition
     for point, seed in itertools.product(definition.known_points(), definition.seeds):
-        sweep.lengths.length_of(point, seed)  # once, and not in every process
+        sweep.lengths.length_of(point, seed)  # makes the pilot runs once, instead of in every process
     if definition.sampler and any((sweep.folder.path / trial_checkpoints.FOLDER).glob("*")):
         # Ray Tune cannot continue a stage that began without it, as all did in earlier releases.
         _run_batch(sweep, runner, sweep.ask())
         trial_checkpoints.remove_checkpoints(sweep.folder.path)
     runner.release()
-    # Lengths of further configurations must not wait for resources that the trials hold.
+    # Pilot runs for later configurations must not wait for resources that the trials hold.
     with Runner().active():
         run(sweep, runner.hardware)
 
@@ -98,16 +100,18 @@ def _run_batch(sweep: OpenSweep, runner: Runner, batch: list[Proposal]) -> None:
 
 
 def _ask_after_special_cases(sweep: OpenSweep, runner: Runner) -> list[Proposal]:
+    """Wait for the variants whose best configurations this sweep also tries, then ask for further runs."""
     for case in sweep.special_cases:
         runner.wait_for(case.is_over)
     return sweep.ask()
 
 
 def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
+    """Train the runs with these (trial, seed) keys as one vectorised group, and store their results."""
     definition = sweep.definition
     watch = sweep.watch
     runs = [sweep.plan_run(*key) for key in keys]
-    if definition.base.loggers:  # they stay in this process, and get the runs from ``keep``
+    if definition.base.loggers:  # loggers stay in this process, and get the runs from ``keep``
         runs = [PlannedRun(key, sim.replaced(loggers=()), identity) for key, sim, identity in runs]
 
     def keep(outcomes: dict[Key, Outcome], seconds: float) -> None:
@@ -130,6 +134,7 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
 
 
 def _as_run(sweep: OpenSweep, key: Key, outcome: Outcome, seconds: float) -> Run:
+    """Convert a run's metrics or error into a ``Run``. Errors that must end the whole sweep are raised."""
     values = sweep.search.points[key[0]]
     if isinstance(outcome, Exception):
         if isinstance(outcome, Changed) or is_fatal_warning(outcome):

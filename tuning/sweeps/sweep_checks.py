@@ -1,4 +1,4 @@
-"""What a sweep must refuse."""
+"""Validates the options of a sweep against each other and against its experiment."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The work of a sweep: its state while it runs, its runs in stacks, and what its job must know of them."""
+"""The state of a running sweep, the grouping of its runs for vectorised training, and estimates of its workload.
+
+A stack is a group of runs with one seed that train together as one vectorised batch.
+"""
 
 from __future__ import annotations
 
@@ -36,13 +39,13 @@ from .run_lengths import RunLengths, experiment_of_run
 
 
 class OpenSweep(ReleasedRoutes):
-    """A sweep while it runs.
+    """The mutable state of a running sweep: its search, its finished runs and its folder.
 
     Args:
         definition: the sweep.
-        runs: those that have ended; ``store`` adds to them.
+        runs: the runs that have ended; ``store`` adds to them.
         folder: its folder, or a temporary one.
-        records: those of its configurations; None if it stores nothing.
+        records: the experiment records of its configurations; None if it stores nothing.
         watch: reports its progress.
         search: decides on its runs; a new one if not given.
 
@@ -86,16 +89,16 @@ class OpenSweep(ReleasedRoutes):
         return self.folder.place if self._records else None
 
     def route_on(self, hardware: Hardware = AS_PLACED) -> Route:
-        """Return its route on some hardware; by default, the route before that is chosen."""
-        place = self.definition.base.placement
-        return choose_route(self.definition.block, place, bool(self.watch.label), hardware)
+        """Return how the sweep executes (in Ray Tune or not) on some hardware; by default, before any is chosen."""
+        placement = self.definition.base.placement
+        return choose_route(self.definition.block, placement, bool(self.watch.label), hardware)
 
     def digest(self) -> str:
-        """Return a digest of its configurations, to tell Ray Tune's snapshot of another sweep."""
+        """Return a digest of the configurations, by which a Ray Tune snapshot of another sweep is detected."""
         return self._records.digest() if self._records else ""
 
     def plan_run(self, trial: int, seed: int) -> PlannedRun:
-        """Return a run, with an identity that changes with anything that its numbers depend on."""
+        """Return a run's experiment, with an identity string that changes with anything that affects its results."""
         point = self.search.points[trial]
         length = self.lengths.length_of(point, seed)
         experiment = experiment_of_run(self.definition, point, seed, length)
@@ -117,7 +120,7 @@ class OpenSweep(ReleasedRoutes):
         if keys not in self._groups:
             experiments = [self.lengths.planned_run(*run) for run in runs]
             labels = [_shared_floats(point) for point, _ in runs]
-            # With values in its reason, each trial would bring a new notice.
+            # If the reason named the values, every trial would print a different notice.
             self._groups[keys] = stackable_groups(experiments, labels, with_values=False)
         return self._groups[keys]
 
@@ -152,7 +155,7 @@ class OpenSweep(ReleasedRoutes):
         return self.search.ask()
 
     def add_stage(self) -> bool:
-        """Let an adaptive search choose further runs, and take those that the folder has; return whether it goes on."""
+        """Advance the search by one stage, reusing stored runs where they match; return whether there was a stage."""
         if not self.search.advance():
             return False
         self.watch.report_stage()
@@ -166,7 +169,7 @@ class OpenSweep(ReleasedRoutes):
 
 
 def _shared_values(point: Point) -> Point:
-    """Return the values of a configuration that all runs of its stack have."""
+    """Return those values of a configuration that must be equal for all runs of a vectorised group."""
     return {
         path: value
         for path, value in point.items()
@@ -175,7 +178,10 @@ def _shared_values(point: Point) -> Point:
 
 
 def _shared_floats(point: Point) -> tuple[float, ...]:
-    """Other values may be two ways to write one experiment, such as 1 and 1.0."""
+    """Return the fractional floats among ``_shared_values``, as a cheap key for grouping runs.
+
+    Other values are left out, because two spellings, such as 1 and 1.0, may give the same experiment.
+    """
     return tuple(
         value for value in _shared_values(point).values() if isinstance(value, float) and value % 1 > 0
     )
@@ -184,9 +190,9 @@ def _shared_floats(point: Point) -> tuple[float, ...]:
 def stacks_of(
     sweep: OpenSweep, wanted: Collection[Key], hardware: Hardware = AS_PLACED, explains: bool = False
 ) -> list[Sequence[Key]]:
-    """Return some of the due runs in stacks of at most ``chunk``, so that results are stored between them.
+    """Divide the ``wanted`` runs into vectorised groups of at most ``chunk``, so that results are stored between them.
 
-    Only a grid on several GPUs has stacks that depend on the hardware, as its rounding does anyway. With
+    The groups depend on the hardware only for a grid on several GPUs, whose rounding depends on it anyway. With
     ``explains``, the job reports why runs train alone.
     """
     definition = sweep.definition
@@ -195,9 +201,9 @@ def stacks_of(
         size = min(size, STAGE)
     stacks = []
     is_divided = hardware.share and not definition.sampler
-    # Runs that have ended keep their places, so that the others stay in the stacks that have their checkpoints.
-    placed = {*wanted, *(sweep.search.stage if is_divided or definition.sampler else ())}
-    left = (key for key in sweep.search.due if key in placed)
+    # Finished runs are grouped too, so that the others stay in the groups to which their checkpoints belong.
+    to_group = {*wanted, *(sweep.search.stage if is_divided or definition.sampler else ())}
+    left = (key for key in sweep.search.due if key in to_group)
     for _, of_seed in itertools.groupby(left, lambda key: key[1]):
         keys = tuple(of_seed)
         for group, reason in sweep.group_runs(keys):
@@ -209,10 +215,10 @@ def stacks_of(
 
 
 def work_of(sweep: OpenSweep) -> ManyRuns:
-    """Return what remains of a sweep, for the choice of hardware."""
+    """Describe the remaining runs of a sweep, so that the job can choose hardware for them."""
     definition = sweep.definition
     block = definition.block
-    place = definition.base.placement
+    placement = definition.base.placement
     ended = [run for run in sweep.runs if run.status != "failed"]
     route = sweep.route_on()
     seeds = 1 if definition.one_trial_per_seed else len(definition.seeds)
@@ -220,12 +226,12 @@ def work_of(sweep: OpenSweep) -> ManyRuns:
     if definition.sampler:
         runs = max(min(runs, block.count_runs(block.stage_size)), int(not sweep.search.has_ended))
     began_on = "any" if has_runs_without_device(ended) else next((run.device for run in reversed(ended)), "")
-    work = ManyRuns(place, _all_stacks(sweep), max(0, runs), route, block.gpus, began_on, seeds)
+    work = ManyRuns(placement, _all_stacks(sweep), max(0, runs), route, block.gpus, began_on, seeds)
     return replace(work, concurrent=block.concurrent, asks_at_once=definition.uses_pbt)
 
 
 def width_of(sweep: OpenSweep) -> Width | None:
-    """Return the width of an adaptive search that has further trials to propose."""
+    """Return how many trials and seeds an adaptive search runs at once; None if it has no more trials to propose."""
     block = sweep.definition.block
     state = sweep.search.state
     if sweep.definition.sampler is None or len(state.points) >= state.max_trials:
@@ -235,12 +241,12 @@ def width_of(sweep: OpenSweep) -> Width | None:
 
 
 def has_runs_without_device(kept: list[Run]) -> bool:
-    """Return whether a release began the sweep in which each run chose its own device. It goes on in that way."""
+    """Return whether the runs are from a legacy release, where each chose its own device. Resuming continues that."""
     return any(not run.device for run in kept if run.status != "failed")
 
 
 def _all_stacks(sweep: OpenSweep) -> Iterator[list[Simulation]]:
-    """Yield the experiments of every stack. For a search, draws stand for what it will propose."""
+    """Yield the experiments of each vectorised group, for cost estimates. Samples stand in for future proposals."""
     definition = sweep.definition
     if definition.one_trial_per_seed:
         stacks = stacks_of(sweep, set(sweep.search.due))
@@ -248,7 +254,7 @@ def _all_stacks(sweep: OpenSweep) -> Iterator[list[Simulation]]:
             later = stacks[0][:STAGE]
             trials = sweep.search.state.max_trials - len(sweep.search.points)
             stacks += [later] * (math.ceil(trials / len(later)) * definition.block.seeds)
-        built: dict[str, Simulation] = {}  # runs that differ only in rates and seeds cost the same
+        built: dict[str, Simulation] = {}  # runs that differ only in learning rates and seeds cost the same
         for keys in stacks:
             trial, seed = keys[0]
             point = sweep.search.points[trial]

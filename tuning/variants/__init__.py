@@ -2,8 +2,10 @@
 
 definitions.py     the sweep of each variant
 variant_sweep.py   runs them, and compares their winners
+special_cases.py   finds variants that equal another one at its neutral values
+tuning_variance.py how much a variant's result would vary if it were tuned again
 figure.py          each variant's result against the number of trials
 tuned_fields.py    which fields of a study's variants stay fixed
-for_study.py       such a sweep as the first half of a tuned study
+for_study.py       such a sweep as the tuning phase of a study
 tuning_report.py   that study's tables and sentences on its tuning
 """

@@ -1,4 +1,4 @@
-"""The first half of a tuned study: a sweep with variants, on validation examples and on seeds of its own."""
+"""The tuning phase of a study: a sweep over its variants, on validation examples and on separate seeds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Train experiments that differ only in numbers as one stack in this process."""
+"""Trains experiments that differ only in numeric hyperparameters as one vectorised batch, called a stack."""
 
 from raysim import old_names
 

@@ -1,4 +1,4 @@
-"""Which experiments can train as one stack. A field that is not listed here keeps its default in a stack."""
+"""Decides which experiments can be vectorised together. A field that is not listed here must have its default."""
 
 from __future__ import annotations
 

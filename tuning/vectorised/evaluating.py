@@ -1,4 +1,4 @@
-"""Evaluate the global models of a stack's trials in one pass over a set of examples."""
+"""Evaluates the global models of all trials of a vectorised group in one pass over a set of examples."""
 
 from __future__ import annotations
 

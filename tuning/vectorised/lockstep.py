@@ -1,4 +1,4 @@
-"""The trials of one stack, which advance round by round together, and share a checkpoint."""
+"""Advances the trials of one vectorised group (a stack) round by round together, and checkpoints them together."""
 
 from __future__ import annotations
 
@@ -35,24 +35,24 @@ from .trial import Measured, Request, StackMember
 from .user_rules import Guard, is_guarded
 
 _ROUNDING = ("may_factor", "skips_padding", "sums_updates")
-"""The ``NetworkFacts`` with which a stack goes on as it began."""
+"""The ``NetworkFacts`` that affect rounding. They are checkpointed, so that a resumed group computes the same bits."""
 
 
 class Lockstep:
-    """Trials that train as one stack. Their initial model is evaluated at once.
+    """Trials that train in lockstep as one vectorised group. The constructor evaluates their initial model.
 
     Args:
         prepared: the first trial's experiment.
         simulations: experiments that differ only in numbers.
-        block: rows in a block.
+        block: the number of rows, one per client and trial, that are computed at once.
         plan: returns the cohort of a round.
-        is_divisible: see ``splittable_stacks.py``.
+        is_divisible: compute each trial so that its bits do not depend on the others; see ``splittable_stacks.py``.
 
     Attributes:
         round: the number of rounds so far.
 
     Raises:
-        NotStackable: the trials cannot train together. Its methods may find that out too.
+        NotStackable: the trials cannot train together. The methods may raise this later too.
     """
 
     def __init__(
@@ -100,9 +100,9 @@ class Lockstep:
         watch: Callable[[float], object] | None = None,
         pauses: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Run at most so many rounds, or until ``pauses()`` after one; ``watch`` gets the share that is done."""
+        """Run up to ``rounds`` rounds, stopping early once ``pauses()`` is true; ``watch`` gets the fraction done."""
         until = self.round + rounds
-        undrawn = global_generators.state()
+        initial_rng_state = global_generators.state()
         torch_threads = torch.get_num_threads()  # a per-thread setting
         with ThreadPoolExecutor(len(self.trials), "trial", torch.set_num_threads, (torch_threads,)) as pool:
             try:
@@ -110,7 +110,7 @@ class Lockstep:
                     live = [t for t in self.trials if not t.over]
                     begin = time.perf_counter()
                     _run_round(self._worker, live, pool, self._check_rule)
-                    if self._has_own_code and global_generators.state() != undrawn:
+                    if self._has_own_code and global_generators.state() != initial_rng_state:
                         raise NotStackable(
                             "a component draws from a global random generator, which each run seeds"
                         )
@@ -138,17 +138,17 @@ class Lockstep:
         self._worker.worker.release()
 
     def save(self, root: Path) -> None:
-        """Write a checkpoint for each trial into a folder. The first has the rows of all trials' clients."""
+        """Write a checkpoint for each trial under ``root``. The first one holds the per-client state of all trials."""
 
         def save_rows(folder: Path) -> int:
             return checkpoint.save_rows(self._worker.rows, folder / "rows-0.safetensors")
 
         rounding = {name: getattr(self._worker.worker.network.facts, name) for name in _ROUNDING}
         for trial in self.trials:
-            place = root / str(trial.number)
-            place.mkdir()
+            trial_folder = root / str(trial.number)
+            trial_folder.mkdir()
             facts = trial.facts() | {"stack": [self.round, len(self.trials)]} | rounding
-            checkpoint.save(place, trial.server, (lambda _: 0) if trial.number else save_rows, facts)
+            checkpoint.save(trial_folder, trial.server, (lambda _: 0) if trial.number else save_rows, facts)
 
     @torch_defaults()
     def load(self, root: Path, round: int) -> None:
@@ -170,7 +170,7 @@ class Lockstep:
         self.round = round
 
     def _evaluate(self, trials: list[StackMember]) -> None:
-        """Add a row of metrics to each trial. All global models pass through a set when the first needs it."""
+        """Add a row of metrics to each trial. A data set is evaluated once, for all global models, on first use."""
         for trial in trials:
             trial.coordinator.complete_layers()
 
@@ -189,7 +189,7 @@ class Lockstep:
                 self._audit_group(auditor, members)
 
     def _audit_group(self, auditor: Auditor, trials: list[StackMember]) -> None:
-        """Audit the model of one of the trials that have come furthest, if that is due."""
+        """If an audit is due, run it on the model of a trial that has completed the most rounds."""
         server = max((trial.server for trial in trials), key=lambda server: server.round)
         look = functools.partial(find_fault, self._worker.worker)
         try:
@@ -201,7 +201,7 @@ class Lockstep:
 def _run_round(
     worker: VectorisedWorker, live: list[StackMember], pool: Executor, check: Callable[[], None]
 ) -> None:
-    """Run a round of every trial, computing requests of the same kind together; ``check`` follows each turn."""
+    """Run one round of every live trial, batching compatible requests; ``check`` runs before and after each batch."""
     pending = [(trial, trial.begin_round(pool)) for trial in live]
     while groups := _group_requests([(trial, request) for trial, request in pending if request is not None]):
         pending = []
@@ -216,7 +216,7 @@ def _run_round(
 
 
 def _group_requests(asked: list[tuple[StackMember, Request]]) -> list[list[tuple[StackMember, Request]]]:
-    """Group requests that can be computed as one stack."""
+    """Group the trials' requests to their clients so that each group can be computed as one batch."""
     groups: list[list[tuple[StackMember, Request]]] = []
     for trial, request in asked:
         group = next((g for g in groups if _stack(g[0][1], request)), None)
@@ -228,7 +228,7 @@ def _group_requests(asked: list[tuple[StackMember, Request]]) -> list[list[tuple
 
 
 def _stack(a: Request, b: Request) -> bool:
-    """Return whether two requests form a stack, if their shared values can be merged."""
+    """Return whether two requests can be computed as one batch, provided that their shared values can be merged."""
     if isinstance(a, Exchange) and isinstance(b, Exchange):
 
         def kind(e: Exchange) -> tuple[object, ...]:

@@ -1,4 +1,4 @@
-"""Merge the values of several trials into one for all rows of their stack.
+"""Merges the hyperparameters of several trials into per-row values for their vectorised batch.
 
 A value that all trials share stays as it is. Numbers that differ become a column, vectors that differ become rows, and
 a plug-in with different numbers becomes a copy that holds columns.

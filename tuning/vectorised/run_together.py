@@ -1,4 +1,4 @@
-"""Populations: experiments that differ only in numbers, trained as one stack of rows in this process.
+"""Trains a population, a group of experiments that differ only in numbers, as one vectorised batch in this process.
 
 T trials of C clients each are T C rows; their learning rates and momenta become columns. A small experiment is
 dominated by call overhead, which is the same for T C rows as for C. Each trial keeps its own rule and server; only the

@@ -1,4 +1,4 @@
-"""The law that vectorised runs give the results of single ones. The user's parts are vectorised only if it holds."""
+"""Checks the invariant that vectorised runs match single runs. User components are vectorised only if it holds."""
 
 from __future__ import annotations
 

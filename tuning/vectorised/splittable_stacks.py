@@ -1,4 +1,4 @@
-"""Which runs form a divisible stack: one whose trials have the same bits in any part of it.
+"""Decides whether a vectorised group (a stack) is divisible: its trials give the same bits in any subset of it.
 
 An ordinary stack rounds differently from its parts. The number of its trials decides which clients share a block, and
 so the order of their sum; the shapes of the products in training and evaluation; and whether the first layer is

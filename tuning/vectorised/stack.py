@@ -1,4 +1,4 @@
-"""The stack of a population: the clients of T trials as rows, ordered by client, then by trial.
+"""Computes the clients of T trials as the rows of one batch (a stack), ordered by client, then by trial.
 
 A row is one client of one trial. Data, batches and random keys are the client's, and the same in every trial, as in
 separate runs. Rows kept from round to round belong to a client and a trial, and have the number client * T + trial.

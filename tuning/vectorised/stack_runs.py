@@ -1,7 +1,8 @@
-"""Trains a stack for a job, or its runs one by one if it fails.
+"""Trains a group of runs as one vectorised batch (a stack), and falls back to single runs if that fails.
 
-A stack rounds differently from a part of it. So it is stored as a whole, and is the same on any cluster. Only a
-divisible stack, whose parts have the same bits, spreads over free workers.
+Floating-point rounding depends on which runs share a batch. A group is therefore stored as a whole, and has the same
+members on any cluster. Only a divisible group, whose runs give the same bits in any subset, is spread over idle
+workers.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ Outcome = pd.DataFrame | Exception
 
 
 class PlannedRun(NamedTuple):
-    """A run with its key in a store, and a text that differs for any other run, to name its checkpoint."""
+    """A run to be trained: its key in a ``Store``, its experiment, and a unique string that names its checkpoint."""
 
     key: Any
     simulation: Simulation
@@ -49,11 +50,11 @@ def _describe_run(run: PlannedRun) -> str:
 
 @dataclass(frozen=True)
 class Store:
-    """Where a search keeps its runs.
+    """The callbacks that receive the results and messages of a search's runs, and the folder for their checkpoints.
 
     Args:
-        keep: called with the outcomes of runs that end together by their keys, and the seconds of each.
-        folder: for checkpoints; None for none.
+        keep: called with the outcomes, by key, of runs that end together, and with the seconds per run.
+        folder: the folder for checkpoints; None writes none.
         tell: called with notes on how runs train.
         describe: returns the words for a run in messages.
         announces_stacks: whether these notes say which runs were vectorised.
@@ -78,13 +79,13 @@ def run_stack(
     watch: Progress | None = None,
     may_divide: bool = False,
 ) -> None:
-    """Train a group of ``stackable_groups``, and store its outcomes.
+    """Train one group from ``stackable_groups`` as a vectorised batch, and pass its outcomes to ``store``.
 
     Args:
-        runner: that of the job.
+        runner: the job's runner, which executes the training.
         runs: the group.
         store: receives the outcomes.
-        watch: hears of progress in this process.
+        watch: called with the fraction done, if the runs train in this process.
         may_divide: train as a divisible stack if possible. That rounds differently, so only the job may decide it.
     """
 
@@ -117,7 +118,7 @@ def run_stack(
             run_stack(runner, runs, store, watch)
         elif len(runs) == 1:
             store.keep({runs[0].key: tables}, seconds)
-        else:  # alone, each run shows whether the fault is its own
+        else:  # alone, each run shows whether it caused the error
             store.tell(run_together.describe_failure(len(runs), tables))
             del tables  # its traceback holds the stack's memory
             runner.each(run_alone, runs)
@@ -126,7 +127,10 @@ def run_stack(
 
 
 def _may_succeed_alone(run: PlannedRun, error: Exception) -> bool:
-    """A guarded rule may fail in any way if it uses something that stacks lack."""
+    """Return whether a run that failed in vectorised mode is worth repeating as an ordinary run.
+
+    A user's rule that does not declare ``stacks`` may raise any error if it uses something that this mode lacks.
+    """
     return isinstance(error, NotStackable) or is_guarded(run.simulation.rule)
 
 
@@ -145,9 +149,9 @@ def _has_checkpoint(runner: Runner, runs: Sequence[PlannedRun], store: Store) ->
 
 
 def _should_divide(runner: Runner, runs: Sequence[PlannedRun], store: Store, may_divide: bool) -> bool:
-    """Return whether each run is to have its own worker. That is more work in all, so it takes only free ones.
+    """Return whether to give each run its own worker. That costs more in total, so it needs enough idle workers.
 
-    Runs that were stopped go on as they began, to use their checkpoints.
+    Interrupted runs keep the grouping that they began with, so that they can use their checkpoints.
     """
     if any(_has_checkpoint(runner, [run], store) for run in runs):
         return True
@@ -156,7 +160,7 @@ def _should_divide(runner: Runner, runs: Sequence[PlannedRun], store: Store, may
     simulations = [runner.hardware.place_run(run.simulation) for run in runs]
     if not all(map(may_be_divisible, simulations)):
         return False
-    try:  # on a worker, since this machine may have no room for the data
+    try:  # on a worker, since this machine may lack the memory for the data
         divisible = runner.call(functools.partial(is_divisible, simulations))
     except Exception:  # the runs report it
         return False
@@ -181,7 +185,7 @@ def run_all(
     """Run experiments in this process, those that differ only in numbers as one stack; return their metrics in order.
 
     Args:
-        simulations: the experiments. Different seeds backend different stacks.
+        simulations: the experiments. Different seeds form different stacks.
         tell: called with a message that says which experiments train together, and why others do not.
         watch: called with the share of the work that is done, from 0 to 1.
     """
@@ -192,8 +196,8 @@ def run_all(
     for group, reason in stackable_groups(simulations):
         if reason and len(group) == 1:
             store.tell(f"1 experiment runs by itself: {reason}.")
-        part = run_together.part_of(watch, len(outcomes), len(group), len(simulations))
-        run_stack(Runner(), [PlannedRun(i, simulations[i]) for i in group], store, part)
+        group_progress = run_together.part_of(watch, len(outcomes), len(group), len(simulations))
+        run_stack(Runner(), [PlannedRun(i, simulations[i]) for i in group], store, group_progress)
     return [metrics_of(outcomes[i]) for i in range(len(simulations))]
 
 

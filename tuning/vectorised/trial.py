@@ -1,4 +1,4 @@
-"""One trial of a population: an experiment whose clients are computed together with those of other trials.
+"""One trial of a vectorised group: an experiment whose clients are computed together with those of other trials.
 
 A trial's rule runs in a thread of its own. When it calls its clients, the thread waits until the stack has computed the
 answers of all trials. Only one thread runs at a time, so that nothing depends on their order.
