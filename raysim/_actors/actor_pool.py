@@ -45,18 +45,18 @@ from raysim._exchange.channel.exchange import HEAVY, ROWS_LIMIT, Exchange, Parti
 
 LOST = (RayActorError, ObjectLostError, OutOfMemoryError, LinkError)
 STORED = 1 << 17
-"""Bytes of a slice of rows at least. Ray would pass a result below 100 kB through the coordinator."""
+"""Minimum bytes of a slice of rows. Ray would pass a result below 100 kB through the coordinator."""
 MANY = 4
-"""A node with more actors at work adds even small sums: the coordinator would take longer for them than one call."""
+"""A node with more active actors than this adds even small sums itself: that call is faster than the coordinator."""
 
 Pair = tuple[int, int]
-"""An actor that has rows, and one that needs them."""
+"""Indices of an actor that sends clients' state, and of the actor that receives it."""
 Calls = Mapping[int, tuple[bytes, list[Any]]]
-"""For each actor, its pickled request and the arguments beside it."""
+"""For each actor, its pickled request and the arrays that are passed as separate arguments."""
 
 
 class ActorPool:
-    """Client actors.
+    """The Ray actors that train a run's clients, with their reserved resources and connections.
 
     Args:
         setup: the prepared experiment.
@@ -103,7 +103,7 @@ class ActorPool:
         tell: Callable[[str], Any],
         reserved: placement_groups.Reserved | None,
     ) -> ActorPool:
-        """Return the pool of the previous run if its actors are waiting in the same place, else a new one."""
+        """Reuse the previous run's pool if its actors are alive on the same resources; otherwise start a new one."""
         reserved = reserved or placement_groups.lent_room()
         while _idle:
             pool = _idle.pop()
@@ -153,13 +153,13 @@ class ActorPool:
 
     @property
     def present(self) -> list[int]:
-        """The actors that work."""
+        """Indices of the actors that are set up and can take work."""
         return [i for i in range(len(self.actors)) if i not in self.absent]
 
     def _await(self, indices: list[int]) -> None:
-        """Give these actors the experiment once they have started.
+        """Send the experiment to these actors, and wait until they are set up.
 
-        Those without a node stay absent after ``Placement.wait``, if others are there to do their work.
+        Actors that have no node after ``Placement.wait`` seconds stay in ``absent``, if others can do their work.
 
         Raises:
             NoHosts: all nodes are lost, and none came in time.
@@ -186,6 +186,7 @@ class ActorPool:
                 self.tell(f"waiting for client actors to start; at most {seconds - waited:.0f} s")
 
     def _keep_waiting(self, for_node: reservations.Wait) -> None:
+        """Check the wait for a new node, and raise ``NoHosts`` if it has failed while no actor is left."""
         try:
             for_node.check()
         except ConfigError as error:
@@ -193,7 +194,7 @@ class ActorPool:
                 raise NoHosts(f"All client actors died. {error}") from None
 
     def admit(self, seconds: float = 0.0) -> set[int]:
-        """Let the absent actors work that are set up within so many seconds; return those that stay absent."""
+        """Wait up to ``seconds`` for absent actors, register those that are set up, and return the others."""
         if self.absent:
             ready, _ = ray.wait(list(self.absent.values()), num_returns=len(self.absent), timeout=seconds)
             calls = {i: self.absent.pop(i) for i in list(self.absent) if self.absent[i] in ready}
@@ -206,19 +207,19 @@ class ActorPool:
         return set(self.absent)
 
     def _join(self, indices: list[int], calls: list[Any]) -> None:
-        """Learn where these actors are, and connect to those on this machine."""
+        """Record the node of each of these actors, and open sockets to those on this machine."""
         if not indices:
             return
         self._hear(calls)
         if self.backend != self.setup.backend:
             self._set_backend(indices)
-        places = self.get([self.actors[i].node.remote() for i in indices])
+        node_infos = self.get([self.actors[i].node.remote() for i in indices])
         here = ray.get_runtime_context().get_node_id()
-        self.kernels += [kernels for _, kernels in places]
+        self.kernels += [kernels for _, kernels in node_infos]
         if text := unlike(self.kernels):
             warnings.warn(text, ReproducibilityWarning, stacklevel=2)
-        for i, (place, _) in zip(indices, places, strict=True):
-            self.nodes[i], self.near[i] = place, place == here
+        for i, (node_id, _) in zip(indices, node_infos, strict=True):
+            self.nodes[i], self.near[i] = node_id, node_id == here
         self._reconnect()
         near = [i for i in indices if self.near[i]]
         addresses = self.get([self.actors[i].listen.remote() for i in near])
@@ -231,7 +232,7 @@ class ActorPool:
         self.between.reset({node: [self.actors[i] for i in actors] for node, actors in far.items()})
 
     def _hear(self, calls: list[Any]) -> None:
-        """Pass on the warnings of actors that were set up; if one of them cannot stack the network, none does."""
+        """Re-issue the warnings from ``set_up`` calls. If one actor fell back to the loop backend, all use it."""
         replies = self.get(calls)
         warn_of(record for _, records in replies for record in records)
         if self.backend != "loop" and any(backend == "loop" for backend, _ in replies):
@@ -277,13 +278,13 @@ class ActorPool:
         )
 
     def dead_actors(self) -> list[int]:
-        """Return the actors that have died or do not answer; busy ones get the same time limit together."""
+        """Return the indices of actors that have died or do not reply within a time limit that all of them share."""
         calls = {i: self.actors[i].pid.remote() for i in self.present}
         answered, _ = ray.wait(list(calls.values()), num_returns=len(calls), timeout=placement_groups.START)
         return [i for i, call in calls.items() if call not in answered or not is_alive(call)]
 
     def set_backend(self, backend: str) -> None:
-        """Change the backend, also of replacements."""
+        """Set the backend of all actors, including those that replace dead ones later."""
         self.backend = backend
         self._set_backend(self.present)
 
@@ -318,10 +319,10 @@ class ActorPool:
 
     @property
     def by_node(self) -> list[int]:
-        """The actors that work, with those of a node next to each other."""
+        """Indices of the available actors, sorted so that those on one node are adjacent."""
         first: dict[str, int] = {}
-        places = [first.setdefault(node, i) for i, node in enumerate(self.nodes)]
-        return sorted(self.present, key=places.__getitem__)
+        node_order = [first.setdefault(node, i) for i, node in enumerate(self.nodes)]
+        return sorted(self.present, key=node_order.__getitem__)
 
     def _far_nodes(self, actors: Iterable[int]) -> dict[str, list[int]]:
         """Return those of these actors that are on other nodes than the coordinator, by node."""
@@ -332,11 +333,14 @@ class ActorPool:
         return nodes
 
     def store(self, array: np.ndarray, actors: Sequence[int]) -> dict[int, Any]:
-        """Bring a large array to the nodes of some actors, unless it is there, and return how each reads it."""
+        """Send a large array to these actors' nodes unless it is there; return each actor's reference to it."""
         return dict(zip(actors, self.between.send(array, [self.nodes[i] for i in actors]), strict=True))
 
     def post(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Posted]:
-        """Send the results of those calls of a worker's method that can go directly to the actor that needs them."""
+        """Start the calls of a worker's method whose results can go directly from node to node.
+
+        Return a placeholder for each such pair of sender and receiver. The other calls are not made.
+        """
         nodes = {pair: (self.nodes[pair[0]], self.nodes[pair[1]]) for pair in calls}
         direct = [pair for pair in calls if self.between.can_post(*nodes[pair])]
         posted = self.between.post(method, {nodes[pair]: calls[pair] for pair in direct})
@@ -376,9 +380,9 @@ class ActorPool:
         return list(zip(partials, (records for _, records in replies), strict=False))
 
     def _add_sums(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
-        """Call the actors. Return their answers, and the sums that were added before they reached the head.
+        """Call the actors. Return their replies, and the partial sums that remote nodes have already added.
 
-        The actors of a node add theirs. If the sums are large, the nodes then add them by slices.
+        Each node adds the sums of its actors. If these are large, each node then adds one slice of all columns.
         """
         has_sums = exchange.reduce in ("mean", "sum") and not exchange.hold
         far = self._far_nodes(requests) if has_sums else {}
@@ -408,7 +412,7 @@ class ActorPool:
         return list(replies.values()), list(map(Partial, reduced))
 
     def _combine_rows(self, exchange: Exchange, requests: Calls) -> tuple[list[Any], list[Partial]]:
-        """Call the actors, and let some of them combine a slice of all rows each. Return answers and result."""
+        """Call the actors, and let some of them aggregate one slice of columns each. Return replies and result."""
         actors = list(requests)
         size = len(exchange.plan.ids_C) * self.model_bytes
         nodes = len({self.nodes[i] for i in actors})
@@ -430,11 +434,11 @@ class ActorPool:
         return getattr(self.actors[i], method).options(num_returns=results).remote(call, *more, *beside)
 
     def _call(self, i: int, call: bytes, beside: list[Any]) -> Any:
-        """Call ``exchange`` of an actor, over its line unless arrays must travel through the object store."""
+        """Call ``exchange`` of an actor, over its socket unless arrays must travel through the object store."""
         line = self.lines[i]
         if line is None or beside:
             return self.actors[i].exchange.remote(call, *beside)
-        with contextlib.suppress(OSError):  # the actor is gone; waiting for the answer shows why
+        with contextlib.suppress(OSError):  # the actor is gone; waiting for the reply shows why
             line.call(call)
         return line
 
@@ -477,7 +481,7 @@ _idle: list[ActorPool] = []
 
 
 def finish_process() -> None:
-    """Call ``ending.finish`` in this actor, and in the client actors that wait for its next run."""
+    """Run the user's exit handlers in this actor, and in the client actors that wait for its next run."""
     for pool in _idle if snapshot.has_own_code() else ():
         exit_handlers.call_in(pool.actors, exit_handlers.finish)
     exit_handlers.finish()
@@ -501,7 +505,7 @@ def _timeout(seconds: float) -> RuntimeError:
 
 
 def is_alive(call: Any) -> bool:
-    """Return False if the actor that answered a call has died since."""
+    """Return whether a Ray call ended without the loss of its actor."""
     try:
         ray.get(call)
     except LOST:

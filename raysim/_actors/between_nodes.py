@@ -1,4 +1,4 @@
-"""The coordinator's side of what travels between nodes: it connects them, and sends each node a large array once.
+"""The coordinator's side of transfers between nodes: it connects them, and sends each a large array only once.
 
 ``node_link.py`` has the transfers. Nodes that cannot be connected, and small arrays, use Ray's object store.
 """

@@ -1,4 +1,4 @@
-"""A client actor: a worker in a Ray worker process. A plain class, which ``actor_pool.py`` wraps for Ray."""
+"""A client actor: a Ray process that trains clients. It is a plain class, which ``actor_pool.py`` wraps for Ray."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ PAGE = 4096  # bytes
 
 
 def one_at_a_time(method: Callable[..., Any]) -> Callable[..., Any]:
-    """Serialise an actor's calls, which arrive both through Ray and over its line, and keep their warnings."""
+    """Run a method under the actor's lock, and record its warnings. Calls arrive both through Ray and by socket."""
 
     @functools.wraps(method)
     def alone(actor: ClientActor, *given: Any) -> Any:
@@ -69,7 +69,7 @@ def one_at_a_time(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def with_warnings(method: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a method's result with the actor's warnings since the last such call: its own output is never seen."""
+    """Make a method return (result, warnings recorded since the last such call), as an actor's output is not shown."""
 
     @functools.wraps(method)
     def wrapper(actor: ClientActor, *given: Any) -> tuple[Any, list[WarningRecord]]:
@@ -83,7 +83,7 @@ def with_warnings(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class ClientActor:
-    """Workers clients in this process. Arguments as for ``set_up``; without any, the experiment follows later."""
+    """Trains clients in this process. Arguments are as for ``set_up``; without any, call ``set_up`` later."""
 
     def __init__(
         self, setup: Setup | None = None, threads: int | None = None, fraction: float = 0.0, *arrays: AnyArray
@@ -104,7 +104,7 @@ class ClientActor:
     @with_warnings
     @one_at_a_time
     def set_up(self, setup: Setup, threads: int | None, fraction: float, *arrays: AnyArray) -> str:
-        """Host an experiment, in place of the current one; return the backend that it can use here.
+        """Load an experiment, replacing the current one, and return the name of the backend that it can use here.
 
         Args:
             setup: the experiment without its arrays.
@@ -154,7 +154,7 @@ class ClientActor:
         return os.getpid()
 
     def node(self) -> tuple[str, dict[str, str]]:
-        """Return the id of this node, and the kernels that compute here."""
+        """Return the id of this node, and a description of the numerical kernels that it uses."""
         return ray.get_runtime_context().get_node_id(), kernels(self.worker.device.type)
 
     def resident(self) -> int:
@@ -162,12 +162,12 @@ class ClientActor:
         return resident()
 
     def listen(self) -> transport.Address:
-        """Also accept exchanges from this machine directly, without Ray."""
+        """Start to accept exchanges over a Unix socket, which bypasses Ray, and return its address."""
         self.line = transport.LineListener(self.exchange)
         return self.line.address
 
     def exchange(self, call: bytes, *beside: Any) -> tuple[Partial, list[WarningRecord]]:
-        """Answer an exchange.
+        """Run an exchange on this actor's clients, and return the reply with the warnings raised.
 
         Args:
             call: the ``Exchange``, pickled (as separate arguments its fields would cost a tenth of a millisecond each),
@@ -196,17 +196,21 @@ class ClientActor:
         return (replace(partial, nodes={}), records), partial.nodes
 
     def exchange_and_hold(self, call: bytes, *beside: Any) -> tuple[Any, Sums]:
-        """As ``exchange_apart``, but hold large sums for ``add_held``, and return their outlines."""
+        """As ``exchange_apart``, but keep large sums here for ``add_held``, and return placeholders for them."""
         answered, sums = self.exchange_apart(call, *beside)
         return answered, self._hold(sums)
 
     def add_on_node(self, blocks: int, holds: bool, *sums: Sums) -> Sums:
-        """Add the sums of this node's actors as far as the tree allows. With ``holds``, see ``exchange_and_hold``."""
+        """Add the sums of this node's actors as far as the summation tree allows.
+
+        With ``holds``, large results stay here, as in ``exchange_and_hold``.
+        """
         tree = column_slices.add_sums(sums, blocks)
         added = {node: tuple(part.numpy() for part in parts) for node, parts in tree.nodes.items()}
         return self._hold(added) if holds else added
 
     def _hold(self, sums: Sums) -> Sums:
+        """Keep the sums on this actor and return placeholders if they are large; otherwise return them unchanged."""
         outlines = column_slices.outline_of(sums)
         if column_slices.wide_bytes(outlines) <= HEAVY:
             return sums
@@ -214,7 +218,7 @@ class ClientActor:
         return outlines
 
     def take_held(self) -> Sums:
-        """Return the held sums."""
+        """Return the sums that this actor has kept, and forget them."""
         sums, self.held = self.held, {}
         return sums
 
@@ -229,15 +233,15 @@ class ClientActor:
 
     @one_at_a_time
     def combine_rows(self, combine: Callable[[Tensor], Tensor], *received: list[np.ndarray]) -> np.ndarray:
-        """Return ``combine`` of one slice of all clients' rows, of which each actor has sent its blocks."""
+        """Apply ``combine`` to one slice of columns of all clients' rows; ``received`` has each actor's blocks."""
         return combine(
             torch.from_numpy(np.concatenate([block for each in received for block in each]))
         ).numpy()
 
-    # ---- as its node's end of the direct connections ---
+    # ---- direct connections between nodes ---
 
     def open_link(self, rank: int, size: int, model_bytes: int) -> None:
-        """Begin to connect; see ``NodeLink``."""
+        """Begin to connect this node directly to the others; see ``NodeLink``."""
         if self.link:
             self.link.close()
         self.posted = {}
@@ -274,6 +278,7 @@ class ClientActor:
         self.posted |= {Posted(ticket, source): transfer for source in sources}
 
     def _resolve(self, argument: Any) -> Any:
+        """Wait for the transfer that a placeholder stands for, and return its data. Other values pass unchanged."""
         if isinstance(argument, Posted):
             return self.posted.pop(argument).result().pop(argument.source)
         if not isinstance(argument, Received):
@@ -284,8 +289,8 @@ class ClientActor:
 
     def add_held(self, outlines: bytes, blocks: int) -> None:
         """Begin to add the held sums with those of other nodes, whose pickled outlines are given by rank."""
-        own = {node: tuple(map(as_tensor, parts)) for node, parts in self.take_held().items()}
-        self.link.add(own, pickle.loads(outlines), blocks)
+        held_sums = {node: tuple(map(as_tensor, parts)) for node, parts in self.take_held().items()}
+        self.link.add(held_sums, pickle.loads(outlines), blocks)
 
     # ---- other calls ---
 
@@ -298,7 +303,7 @@ class ClientActor:
 
     @one_at_a_time
     def call(self, method: str, *arguments: Any) -> Any:
-        """Call a method of the worker, such as "mix" or "rows.give". Its warnings wait for the next call that tells."""
+        """Call a method of the worker, such as "mix" or "rows.give". A later call returns its warnings."""
         return operator.attrgetter(method)(self.worker)(*map(self._resolve, arguments))
 
     call_and_tell = with_warnings(call)
@@ -315,12 +320,12 @@ class ClientActor:
     @with_warnings
     @one_at_a_time
     def on_gpu(self, call: bytes) -> Any:
-        """Do some of the server's work; ``call`` has the arguments of ``work_on``, pickled."""
+        """Run server-side training on this actor's GPU; ``call`` has the arguments of ``work_on``, pickled."""
         return work_on(self.worker, *ray.cloudpickle.loads(call))
 
     @one_at_a_time
     def save_rows(self, file: Path) -> int:
-        """Write this worker's rows. Return the number of files."""
+        """Write the per-client state of this worker to a file. Return the number of files written."""
         return checkpoint.save_rows(self.worker.rows, file)
 
     @one_at_a_time

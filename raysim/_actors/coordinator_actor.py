@@ -34,7 +34,7 @@ class CoordinatorActor:
     def prepare(
         self, simulation: Simulation, place: Path | str | None, resume: bool, reserved: Any = None
     ) -> None:
-        """Set the next run.
+        """Store the arguments of the next call of ``run``.
 
         Args:
             simulation: the experiment.
@@ -47,7 +47,7 @@ class CoordinatorActor:
         self.telemetry = Telemetry(name_of(place, simulation.name))
 
     def run(self) -> Outcome:
-        """Run to the end."""
+        """Run the prepared experiment to its end, and return the outcome, wrapped for transport through Ray."""
         local_ray.shield_only_this_process()
         with self.log.warnings_added():
             warn_of(snapshot.cautions())

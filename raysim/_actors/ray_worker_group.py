@@ -1,8 +1,8 @@
 """The worker group on Ray: client actors on CPUs or fractions of GPUs, with one call per actor and exchange.
 
-Actors send sums over their clients, not rows. Rows that clients keep from round to round stay on the actor that trained
-them last. Those that a new cohort needs elsewhere move from actor to actor: on a cluster, already during the round
-before, if the next cohort is known.
+Actors send sums over their clients, not each client's vector. Per-client state (the "rows" that clients keep from round
+to round) stays on the actor that trained the client last. If a new cohort needs it elsewhere, it moves from actor to
+actor. On a cluster this happens during the previous round, if the next cohort is known.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ T = TypeVar("T")
 
 
 class Move(NamedTuple):
-    """Rows on their way to an actor: its number, the clients, and the argument that brings their rows."""
+    """Per-client state on its way to an actor: the actor's index, the clients' ids, and a reference to their rows."""
 
     actor: int
     ids: np.ndarray
@@ -49,7 +49,7 @@ class Move(NamedTuple):
 
 
 def _by_actor(moves: list[Move]) -> dict[int, tuple[list[Move], list[Move]]]:
-    """Return each actor's moves: those through the object store, and the direct ones."""
+    """Group transfers by receiving actor, as (those through the object store, those directly between nodes)."""
     grouped: dict[int, tuple[list[Move], list[Move]]] = {}
     for move in moves:
         grouped.setdefault(move.actor, ([], []))[isinstance(move.rows, Posted)].append(move)
@@ -73,7 +73,7 @@ class RayWorkerGroup:
         self._next_plan: Callable[[], RoundPlan] | None = None
         self._has_moved_ahead = False
         self._can_move_ahead = True  # until measurements between the rounds turn out to move rows too
-        self._may_reach_storage = True  # until an actor has not
+        self._may_reach_storage = True  # until an actor fails to reach it
 
     @classmethod
     def start(
@@ -93,7 +93,7 @@ class RayWorkerGroup:
 
     @property
     def backend(self) -> str:
-        """The backend in use; see ``LocalWorkerGroup.form``."""
+        """The backend in use; see ``LocalWorkerGroup.backend``."""
         return self.pool.backend
 
     def close(self) -> None:
@@ -101,7 +101,7 @@ class RayWorkerGroup:
         self.pool.close()
 
     def _replace_dead(self, error: BaseException) -> HostLost:
-        """Replace dead actors. Return the error to raise: rows that clients kept are lost."""
+        """Replace dead actors, and return the error to raise, since the per-client state on the actors is lost."""
         text = self.pool.replace_dead(error)
         self.owner_N[:] = -1
         return HostLost(text)
@@ -149,15 +149,15 @@ class RayWorkerGroup:
         return [partial for partial, _ in replies]
 
     def expect_round(self, plan: Callable[[], RoundPlan]) -> None:
-        """Learn how to compute the plan of the round after the one that begins now."""
+        """Store a function that plans the next round, so that its clients' state can be moved in advance."""
         self._next_plan = plan if self._can_move_ahead and not all(self.pool.near) else None
 
     def combines_rows(self, size: int) -> bool:
-        """Return whether the actors should divide the columns of rows of so many bytes (see ``Exchange.combine``)."""
+        """Return whether the actors should aggregate rows of ``size`` bytes by slices (see ``Exchange.combine``)."""
         return size > ROWS_LIMIT or (self.pool.heavy and not all(self.pool.near))
 
     def _give_rows(self, parts: list[tuple[int, RoundPlan]], staying: np.ndarray | None = None) -> list[Move]:
-        """Have actors hand over the rows of these parts that other actors need, except those of ``staying``."""
+        """Start to send each client's state to the actor that ``parts`` assigns it to, except for ``staying`` ids."""
         wanted: dict[Pair, tuple[Any, ...]] = {}
         for i, part in parts:
             ids_C = part.ids_C if staying is None else np.setdiff1d(part.ids_C, staying)
@@ -169,7 +169,7 @@ class RayWorkerGroup:
         return [Move(pair[1], wanted[pair][0], rows) for pair, rows in given.items()]
 
     def _hand_over(self, method: str, calls: Mapping[Pair, tuple[Any, ...]]) -> dict[Pair, Any]:
-        """Call a method that returns rows on the first actor of each pair; return how the second reads them."""
+        """Call a method on the sender of each pair of actors; return references to the results for the receivers."""
         posted = self.pool.post(method, calls) if hasattr(self.pool, "post") else {}
         stored = {
             pair: self.actors[pair[0]].call.remote(method, *calls[pair])
@@ -179,7 +179,10 @@ class RayWorkerGroup:
         return posted | stored
 
     def _take_rows(self, moves: list[Move]) -> list[tuple[int, Any]]:
-        """Have actors take rows; return them with their calls. Calls run in order, so ``_give_rows`` comes first."""
+        """Let actors store the state that was sent to them, and return (actor index, Ray call) pairs.
+
+        An actor runs its calls in order, so ``_give_rows`` must be called first.
+        """
         calls = []
         for i, (stored, posted) in _by_actor(moves).items():
             calls += [(i, self.actors[i].call.remote("rows.take", move.ids, move.rows)) for move in stored]
@@ -190,7 +193,7 @@ class RayWorkerGroup:
         return calls
 
     def _prefetch(self, moves: list[Move], after: Mapping[int, Sequence[Any]]) -> None:
-        """Let rows in the object store travel in the background, once some arrays have reached each actor."""
+        """Fetch clients' state from the object store in the background, once the arrays in ``after`` have arrived."""
         for i, (stored, _) in _by_actor(moves).items():
             if stored:
                 self.actors[i].prefetch.remote([move.rows for move in stored], *after.get(i, ()))
@@ -198,7 +201,7 @@ class RayWorkerGroup:
     def _exchange_while_moving(
         self, exchange: Exchange, parts: list[tuple[int, RoundPlan]], moves: list[Move]
     ) -> list[tuple[Partial, list[WarningRecord]]]:
-        """Run an exchange. Its rows travel together with the model, and those of the next round during training."""
+        """Run an exchange. Its clients' state travels with the model, and that of the next round during training."""
         assert self._next_plan is not None
         next_plan, self._next_plan = self._next_plan(), None
         self._has_moved_ahead = True
@@ -210,7 +213,7 @@ class RayWorkerGroup:
             ahead.extend(self._give_rows(self.assign_blocks(next_plan), staying=exchange.plan.ids_C))
             taken.extend(self._take_rows(moves))
             self._prefetch(ahead, shared)
-            self.pool.get([call for i, call in taken if self.pool.lines[i]])  # a line would overtake them
+            self.pool.get([call for i, call in taken if self.pool.lines[i]])  # a socket would overtake them
 
         replies = self.pool.exchange(exchange, parts, before)
         self.pool.get([call for _, call in [*taken, *self._take_rows(ahead)]])
@@ -303,7 +306,7 @@ class RayWorkerGroup:
         return EvalResults.from_parts(self._by_chunks("scores", x_P, part, outputs, kind))
 
     def _by_chunks(self, method: str, x_P: Tensor, part: str, *more: Any) -> list[Any]:
-        """Call a method of the actors on the chunks of a set. Return the results in the order of the chunks."""
+        """Call a worker's method on the chunks of an evaluation set, split among actors; return results in order."""
         every = chunks(self.setup.dataset, self.setup.shards, part)
 
         def call() -> list[Any]:
@@ -322,7 +325,7 @@ class RayWorkerGroup:
         return [chunk for of_actor, _ in per_actor for chunk in of_actor]
 
     def _send_model(self, x_P: Tensor, actors: list[int]) -> Mapping[int, Any]:
-        """Return a model as an argument for each of some actors. The next round usually begins with the same."""
+        """Send a model to these actors, and return each one's argument for it. The next round usually reuses it."""
         array = as_array(x_P)
         if is_inline(array):
             return dict.fromkeys(actors, array)
@@ -354,7 +357,7 @@ class RayWorkerGroup:
         return result
 
     def _despite_losses(self, call: Callable[[], T]) -> T:
-        """Return the result of a call that changes nothing on the actors; repeat it if some die without rows."""
+        """Make a call that changes nothing on the actors. If some die and clients keep no state, try up to 3 times."""
         for attempt in range(3):
             try:
                 return call()
@@ -411,7 +414,7 @@ class RayWorkerGroup:
         return call
 
     def _load(self, files: list[T], load: Callable[[int, list[T]], Any]) -> None:
-        """Deal out a checkpoint's files; ``load`` calls an actor with its own."""
+        """Divide a checkpoint's files among the actors; ``load(i, files)`` starts the call that loads on actor i."""
         for attempt in range(3):
             present = self.pool.present
             try:
@@ -433,7 +436,10 @@ class RayWorkerGroup:
         self.keeps_rows = bool(files)
 
     def reaches(self, url: str, token: str) -> bool:
-        """Return whether actors on other nodes have rows, and all see the run's folder that has this owner's token."""
+        """Return whether actors should write their clients' state directly to the run's folder at ``url``.
+
+        They should if clients keep state, some actors are on other nodes, and all see the owner's ``token`` there.
+        """
         if not self.keeps_rows or all(self.pool.near) or not self._may_reach_storage:
             return False
         calls = [self.actors[i].find_storage_obstacle.remote(url, token) for i in self.pool.present]

@@ -74,7 +74,7 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
 
 def _run_to_end(follower: _Follower, sources: Sources) -> Outcome:
     placement = follower.simulation.placement
-    own_files = {"", *(file for file, _ in sources.files.values())} if sources.words else set()
+    user_files = {"", *(file for file, _ in sources.files.values())} if sources.words else set()
     placement_groups.connect(placement, imports=FOR_FIGURES if follower.place else ())
     started = warm_actors.take(placement) or _start_actors(
         placement, _reserve_resources(placement, follower.place, follower.tell)
@@ -84,17 +84,17 @@ def _run_to_end(follower: _Follower, sources: Sources) -> Outcome:
             started.kill()
             started = _start_actors(placement, started.reserved)
     except BaseException as error:
-        if not isinstance(error, (KeyboardInterrupt, HostLost)):  # else they may not answer
-            started.own_files.update(own_files)
+        if not isinstance(error, (KeyboardInterrupt, HostLost)):  # after these, the actors may not reply
+            started.own_files.update(user_files)
         started.end()
         raise
-    started.own_files.update(own_files)
+    started.own_files.update(user_files)
     warm_actors.wait(started)
     return outcome
 
 
 class _Follower:
-    """Follows a run through the lives of its coordinators; arguments as for ``run``."""
+    """Forwards a run's events, and decides on a restart if its coordinator dies. Arguments are as for ``run``."""
 
     def __init__(self, simulation: Simulation, place: Path | str | None, again: bool, watch: Watch) -> None:
         self.simulation = simulation
@@ -105,20 +105,20 @@ class _Follower:
         self.losses = 0  # since the last checkpoint
 
     def tell(self, text: str) -> None:
-        """Say what the run waits for."""
+        """Emit a ``Waiting`` event with a text that says what the run waits for."""
         self.watch(Waiting(text))
 
     def attempt(self, started: Started) -> Outcome | None:
         """Return the run's outcome; None if this coordinator died, and another one should continue."""
-        place = self.place
-        folder = place.resolve() if isinstance(place, Path) else place
-        theirs = None
+        location = self.place
+        folder = location.resolve() if isinstance(location, Path) else location
+        actor_reservation = None
         if started.placement.actors:
-            theirs = replace(started.reserved, own=False, again=started.may_wait)
+            actor_reservation = replace(started.reserved, own=False, again=started.may_wait)
         sent = snapshot.with_snapshot(wrap_for_ray(self.simulation))
         try:
             self._await_start(started)
-            ray.get(started.coordinator.prepare.remote(sent, folder, self.again, theirs))
+            ray.get(started.coordinator.prepare.remote(sent, folder, self.again, actor_reservation))
             return self._forward_events(started.coordinator)
         except RayError as error:
             if why := placement_groups.start_failure(error):
@@ -218,7 +218,7 @@ def _require_shared(place: Path | str | None) -> None:
 
 
 def _options(placement: Placement, reserved: placement_groups.Reserved) -> dict[str, Any]:
-    """Return the coordinator's Ray options, with one thread that runs and one that answers."""
+    """Return the coordinator's Ray options, with one thread for the run and one for requests for events."""
     options: dict[str, Any] = {"max_concurrency": 2}
     # The script may build its network on a GPU, which older versions of Ray would hide.
     if torch.cuda.is_available():

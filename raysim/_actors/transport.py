@@ -52,7 +52,7 @@ from raysim.data import Loaders, TorchDataset
 SIDE = 4 << 20  # bytes of shared memory each way; for larger messages Ray's object store is as fast
 ALIGN = 64  # bytes, as in _clients/hardware/memory_alignment.py
 KEY = 32  # bytes of the socket's authentication key
-NUMBER = 8  # bytes of a call's number, which also prefixes its answer
+NUMBER = 8  # bytes of a call's number, which also prefixes its reply
 
 
 # ---- arrays ---
@@ -85,7 +85,7 @@ class TableRef:
 class SharedMemory:
     """Memory mapped by two processes, with a side for each: 0 is written by the coordinator, 1 by the actor.
 
-    A call and its answer alternate, so each message overwrites its side from the beginning (``begin``).
+    A call and its reply alternate, so each message overwrites its side from the beginning (``begin``).
 
     Args:
         file: descriptor of an open file of 2 * SIDE bytes.
@@ -100,7 +100,7 @@ class SharedMemory:
         self._next = 0
 
     def put(self, side: int, array: np.ndarray | list[np.ndarray]) -> ArrayRef | None:
-        """Copy an array, or a list of its rows, into the memory. Return None if there is no room."""
+        """Copy an array, or a list of its rows, into one side of the memory. Return None if it does not fit."""
         whole = not isinstance(array, list)
         shape, dtype = (
             (array.shape, array.dtype) if whole else ((len(array), *array[0].shape), array[0].dtype)
@@ -117,7 +117,7 @@ class SharedMemory:
         return ref
 
     def get(self, ref: ArrayRef) -> np.ndarray:
-        """Return an array in place; it is valid until the writer's next message."""
+        """Return a view of an array in the memory; it is valid until the writer's next message."""
         dtype = np.dtype(ref.dtype)
         end = ref.offset + dtype.itemsize * math.prod(ref.shape)
         return self._bytes[ref.offset : end].view(dtype).reshape(ref.shape)
@@ -133,7 +133,7 @@ Store = Callable[[np.ndarray, list[int]], dict[int, Any]]
 
 
 class Requests:
-    """An exchange as calls to several actors. What all of them get is pickled once.
+    """Packs an exchange into one request for each actor. What all of them receive is pickled only once.
 
     Tensors and the rows of tables become references to shared memory, if an actor has enough of it free. For all others
     they are sent through Ray. Of a table with a row for each task, an actor gets only the rows that its clients need.
@@ -164,6 +164,7 @@ class Requests:
         self._common = pickle_value(exchange.with_values(others, plan=None))
 
     def _renumber_versions(self) -> None:
+        """Record which model versions each actor's asynchronous tasks start from, and renumber them per actor."""
         for i, part in self._parts.items():
             if part.tasks.start_C is not None:
                 needed, start_C = np.unique(part.tasks.start_C, return_inverse=True)
@@ -177,7 +178,7 @@ class Requests:
         return [array for arrays in each for array in arrays if not is_inline(array)]
 
     def pack(self, store: Store) -> dict[int, tuple[bytes, list[Any]]]:
-        """Return each actor's pickled request, and the arguments that are sent beside it."""
+        """Return each actor's pickled request, and the arrays that are passed as separate arguments of the call."""
         references: dict[int, dict[int, Any]] = {i: {} for i in self._parts}
         beside: dict[int, list[Any]] = {i: [] for i in self._parts}
 
@@ -191,20 +192,25 @@ class Requests:
             memory.begin()
         for k, array in self._arrays.items():
             found = self._place(array, by_ray)
-            for i, own in references.items():
-                own[k] = TableRef(found[i], self._tables[k].group_N) if k in self._tables else found[i]
+            for i, actor_references in references.items():
+                actor_references[k] = (
+                    TableRef(found[i], self._tables[k].group_N) if k in self._tables else found[i]
+                )
         pickled = lambda i: pickle.dumps(_Request(self._common, references[i], self._parts[i]))
         return {i: (pickled(i), beside[i]) for i in self._parts}
 
     def _place(
         self, array: Any, by_ray: Callable[[np.ndarray, list[int]], dict[int, StoreRef]]
     ) -> dict[int, Any]:
-        """Return how each actor finds an array, or its own rows of a list."""
+        """Return each actor's reference to an array: in shared memory if it fits, otherwise through Ray.
+
+        If ``array`` is a list of model versions, each actor gets only those that it needs.
+        """
         is_list = isinstance(array, list)
         found: dict[int, Any] = {}
         for i, memory in self._memories.items():
-            own = [array[row] for row in self._versions[i]] if is_list else array
-            if memory and (reference := memory.put(0, own)):
+            needed = [array[row] for row in self._versions[i]] if is_list else array
+            if memory and (reference := memory.put(0, needed)):
                 found[i] = reference
         others = [i for i in self._parts if i not in found]
         if not is_list:
@@ -215,7 +221,7 @@ class Requests:
 
 @dataclass(frozen=True)
 class _Request:
-    """Is unpickled as an ``Exchange``, with references in place of its tensors."""
+    """A request that unpickles as an ``Exchange``, with references in place of its tensors."""
 
     common: bytes
     references: dict[int, Any]
@@ -233,7 +239,7 @@ def _load_request(common: bytes, references: dict[int, Any], plan: RoundPlan) ->
 
 
 def unpack_shared(value: Any, memory: SharedMemory | None, beside: Sequence[Any]) -> Any:
-    """In the actor, resolve a value of a request. Tensors are not copied."""
+    """In the actor, replace a reference in a request by its tensor or table, without copying the data."""
     if isinstance(value, TableRef):
         if isinstance(value.rows, list):
             return LazyTable([unpack_shared(row, memory, beside) for row in value.rows], value.group_N)
@@ -247,17 +253,20 @@ def unpack_shared(value: Any, memory: SharedMemory | None, beside: Sequence[Any]
 
 
 def _is_table_of_floats(value: Any) -> bool:
-    """Other tables are pickled: NumPy lacks some of torch's types, and a subclass may have more fields."""
+    """Return whether a value is a plain, non-empty table of float32 rows, which can travel as arrays.
+
+    Other tables are pickled: NumPy lacks some of torch's types, and a subclass may have more fields.
+    """
     return type(value) in (Table, LazyTable) and len(value.rows) > 0 and value.rows[0].dtype == torch.float32
 
 
 def as_array(x: Tensor) -> np.ndarray:
-    """Return a tensor for Ray. Readers map an array in the store, where a tensor would be copied for each of them."""
+    """Return a tensor as a NumPy array, which readers map from Ray's store; a tensor would be copied for each."""
     return x.detach().cpu().contiguous().numpy()
 
 
 def pack_reply(partial: Partial, memory: SharedMemory | None) -> Partial:
-    """Replace the tensors of an actor's answer by references to shared memory, or by arrays."""
+    """Replace the tensors of an actor's reply by references to shared memory, or by arrays."""
 
     def pack(values: tuple[Any, ...]) -> tuple[Any, ...]:
         arrays = tuple(v.cpu().numpy() for v in values)
@@ -271,9 +280,9 @@ def pack_reply(partial: Partial, memory: SharedMemory | None) -> Partial:
 
 
 def unpack_replies(replies: Sequence[tuple[Partial, SharedMemory | None]], blocks: int) -> list[Partial]:
-    """Return answers whose tensors are copies: shared memory is reused, and the object store is read-only.
+    """Return replies whose tensors are copies: shared memory is reused, and the object store is read-only.
 
-    Sums are added where they lie instead of being copied first, and the first answer gets the result.
+    Sums are read in place and added without a prior copy. The first reply gets the result.
 
     Args:
         replies: each with the memory that it refers to.
@@ -290,7 +299,7 @@ def unpack_replies(replies: Sequence[tuple[Partial, SharedMemory | None]], block
     return partials
 
 
-# ---- lines to actors on this machine ---
+# ---- sockets to actors on this machine ---
 
 
 @dataclass(frozen=True)
@@ -302,7 +311,7 @@ class Address:
 
 
 class Line:
-    """The coordinator's end: one call at a time.
+    """The coordinator's end of a Unix socket to an actor on the same machine. It carries one call at a time.
 
     Args:
         address: the address at which the actor listens.
@@ -338,7 +347,7 @@ class Line:
         self.connection.send_bytes(self._number.to_bytes(NUMBER, "little") + message)
 
     def reply(self, seconds: float) -> Any:
-        """Return the result of the last call. Late answers to earlier calls are dropped.
+        """Return the result of the last call. Late replies to earlier calls are dropped.
 
         Raises:
             TimeoutError: it takes longer.
@@ -358,7 +367,7 @@ class Line:
 
 
 class LineListener:
-    """The actor's end: a thread that answers one caller until it disconnects.
+    """The actor's end of the Unix socket: a thread that serves one caller until it disconnects.
 
     Args:
         reply: computes the result of a call.
@@ -394,7 +403,7 @@ class LineListener:
                 connection.send_bytes(call[:NUMBER] + self._reply(call[NUMBER:]))
 
     def _caller(self) -> Any:
-        """Return the first connection that has the right key."""
+        """Accept connections until one has the right authentication key, and return that one."""
         while True:
             with contextlib.suppress(AuthenticationError):
                 return self._listener.accept()
@@ -433,9 +442,9 @@ def wrap_for_ray(
 
     Args:
         value: the experiment, or its outcome.
-        tensors: some that it holds. If they are large together, they travel as arrays: pickling copies them thrice.
+        tensors: tensors in ``value``. If their total is large they travel as arrays, as pickling copies them thrice.
         read_only: the receiver never writes to these, so it may use them in its node's object store.
-        always: the value is of another kind, which may hold the user's data sets.
+        always: wrap in any case; for values other than experiments that may hold the user's data sets.
     """
     apart = {tensor_key(t): t.detach() for t in tensors if is_plain_tensor(t)}
     if sum(t.nbytes for t in apart.values()) < large_vectors.LARGE:
@@ -461,6 +470,8 @@ def _is_parametrized(value: Any) -> bool:
 
 @dataclass(frozen=True)
 class _Carried:
+    """A value that is pickled with raysim's ``Pickler``, with the user's import paths, and large tensors as arrays."""
+
     value: Any
     apart: dict[tuple[Any, ...], Tensor]
     read_only: bool
@@ -468,7 +479,7 @@ class _Carried:
     def __reduce__(self) -> tuple[Any, ...]:
         file = io.BytesIO()
         Pickler(file, self.apart, snapshot.place_finder()).dump(self.value)
-        arrays = {place: t.view(-1).view(torch.uint8).numpy() for place, t in self.apart.items()}
+        arrays = {key: t.view(-1).view(torch.uint8).numpy() for key, t in self.apart.items()}
         return _load_carried, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
 
 
@@ -476,15 +487,15 @@ class _Unpickler(pickle.Unpickler):
     apart: dict[tuple[Any, ...], Tensor]
 
     def persistent_load(self, pid: Any) -> Any:
-        """Return a tensor or a module's object that travelled apart."""
+        """Return a tensor that was sent as a separate array, or this process's value of a module's variable."""
         return value_at(tuple(pid)) if isinstance(pid, list) else self.apart[pid]
 
 
 def _load_carried(
     folders: tuple[str, ...], pickled: bytes, arrays: dict[tuple[Any, ...], np.ndarray], read_only: bool
 ) -> Any:
-    unpickler, own = _Unpickler(io.BytesIO(pickled)), align_tensor if read_only else Tensor.clone
-    unpickler.apart = {p: own(as_tensor(a)).view(p[1]).as_strided(*p[2:]) for p, a in arrays.items()}
+    unpickler, adopt = _Unpickler(io.BytesIO(pickled)), align_tensor if read_only else Tensor.clone
+    unpickler.apart = {p: adopt(as_tensor(a)).view(p[1]).as_strided(*p[2:]) for p, a in arrays.items()}
     import_paths.add(folders)
     try:
         return unpickler.load()

@@ -1,4 +1,4 @@
-"""What stop rules, checks and reports read of a ``Simulation``, which is built from them and so stands above them."""
+"""The fields of a ``Simulation`` as a protocol, for stop rules, checks and reports, which cannot import that class."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Does for the user's code what Python does at its exit, in processes that wait for more work or that Ray kills."""
+"""Flushes the user's files and runs exit handlers, in processes that wait for more work or that Ray kills."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lets a program's own code run on workers of this machine, as long as the program cannot tell the difference.
+"""Runs the user's code on local workers only while it has no side effects that the calling program would miss.
 
 A worker compares the code's variables before it stores anything. If one has changed, the worker ends as if it had
 crashed. The job's process then repeats the call, and so makes the change itself.

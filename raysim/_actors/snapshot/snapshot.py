@@ -1,4 +1,4 @@
-"""What a job began with, and its way to the job's other processes.
+"""Captures the user's code and environment at the start of a job, and applies them in the job's other processes.
 
 The job runs within ``taken``. It sends each process one value ``with_snapshot``, and that process makes its calls
 within ``run_in_job``.

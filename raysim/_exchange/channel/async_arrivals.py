@@ -1,4 +1,4 @@
-"""Arrivals: an asynchronous rule's handle on the clients that have finished."""
+"""``Arrivals``: the object through which an asynchronous rule reads the clients that have finished training."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The clients' half of an exchange: a worker runs the client function on each of its blocks.
 
-``run_block`` says what happens to a block. The rest cuts blocks into stacks that fit into memory, adds up their
-results, and names the client for which a function fails.
+``run_block`` says what happens to a block. The rest splits blocks into vectorised batches that fit into memory,
+adds up their results, and names the client for which a function fails.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class BlockResult(NamedTuple):
     Args:
         parts: their weighted sums, their rows, or nothing.
         moved: see ``Partial``.
-        bits_C: bits that each client sent; None for 32 a number.
+        bits_C: bits that each client sent; None for 32 per number.
         reports: numbers for the metrics, [C] by name.
         work: what each client computed.
     """
@@ -86,7 +86,7 @@ def reduce_block(parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
 
 
 def _by_group(parts: Parts, cohort: Cohort, group_C: np.ndarray) -> Parts:
-    """Return the groups in a block, [K], and their weighted sums, [K, ...]."""
+    """Return the ids of the client groups in a block, [K], and each group's weighted sum of rows, [K, ...]."""
     order = np.argsort(group_C, kind="stable")
     group_K, sizes_K = np.unique(group_C, return_counts=True)
     at = slice(None) if (np.diff(group_C) >= 0).all() else torch.from_numpy(order).to(cohort.device)
@@ -102,12 +102,14 @@ def _by_group(parts: Parts, cohort: Cohort, group_C: np.ndarray) -> Parts:
 def run_block(
     cohort: Cohort, exchange: Exchange, reduce: Callable[[Parts, Cohort, Reduce], Parts] = reduce_block
 ) -> BlockResult:
-    """Run an exchange for one block of clients: compute, transform, record, deliver, reduce, commit.
+    """Run an exchange for one block of clients: call the client function, transform its rows, and reduce them.
+
+    The rows are also recorded and shown to the clients as the server gets them. Clients' state is committed last.
 
     Args:
         cohort: the clients, or as many of them as fit into memory.
         exchange: the request, with its values on their device.
-        reduce: reduces their rows; a stack of trials has a sum for each trial.
+        reduce: reduces their rows; vectorised trials have a sum for each trial.
     """
     parts = ()
     moved = None
@@ -118,9 +120,9 @@ def run_block(
     group_C = None if exchange.group_N is None else exchange.group_N[cohort.ids_C]
     one_sum = group_C is None or (group_C == group_C[0]).all()
     if sums and cohort.layout.plain and one_sum:
-        # Nothing changes single rows, so they need not exist.
+        # No transform changes a single client's row, so only the sum is computed.
         parts = (_summed_by_function(cohort, exchange),)
-        if exchange.uplink:  # of idle attacks; the column message_bits must have no gaps
+        if exchange.uplink:  # only inactive attacks; the column message_bits must have no gaps
             bits_C = parts[0].new_full((len(cohort),), FLOAT * parts[0].numel(), dtype=torch.float64)
         if group_C is not None:
             parts = (torch.from_numpy(group_C[:1]), parts[0].unsqueeze(0))
@@ -149,25 +151,25 @@ def run_block(
 def _follow_own_function(cohort: Cohort, exchange: Exchange) -> None:
     """Prepare a cohort for the user's client function or optimiser, if it will run one."""
     worker = cohort.worker
-    is_own = global_generators.has_own_code((exchange.function, exchange.shared))
-    is_own |= exchange.function in (Cohort.gradient, Cohort.train, Cohort.update)
-    if not is_own and not (is_users(worker.local.optimizer) and needs_loss(worker.local.optimizer)):
+    is_user_code = global_generators.has_own_code((exchange.function, exchange.shared))
+    is_user_code |= exchange.function in (Cohort.gradient, Cohort.train, Cohort.update)
+    if not is_user_code and not (is_users(worker.local.optimizer) and needs_loss(worker.local.optimizer)):
         return
     is_merged = getattr(cohort, "merges_trials", False)  # then the server's vectors are rows too
     common = () if is_merged else set(map(id, leaves(exchange.shared)))
     cohort.own = OwnFunction(
         worker.local, worker.examples.shards.sizes_N[cohort.ids_C], cohort.steps_C, common
     )
-    if is_own:
+    if is_user_code:
         cohort.running.in_phases = True
         names = getattr(getattr(exchange.function, "__code__", None), "co_names", ())
         cohort.work.reads_optimizer = "optimizer" in names
 
 
 def _with_watched_function(exchange: Exchange, cohort: Cohort) -> Exchange:
-    """Return the request with a user's function made to report if it reaches examples or losses past DP-SGD."""
+    """Wrap a user's client function so that it reports any access to examples or losses that bypasses DP-SGD."""
     function = exchange.function
-    privacy = cohort.worker.local.privacy  # a stack of trials has no single ``cohort.local``
+    privacy = cohort.worker.local.privacy  # vectorised trials have no single ``cohort.local``
     noised = privacy is not None and privacy.noise_multiplier != 0
     if cohort.measure or not noised or not global_generators.has_own_code((function, exchange.shared)):
         return exchange
@@ -192,7 +194,7 @@ def _weights(cohort: Cohort, reduce: Reduce) -> Tensor:
 
 
 def _summed_by_function(cohort: Cohort, exchange: Exchange) -> Tensor:
-    """Give the clients' weights to a function that takes them, and return its sum."""
+    """Call a client function with the clients' weights, and return the weighted sum that it computes itself."""
     weight_C = _weights(cohort, exchange.reduce)
     if exchange.record and not cohort.measure:
         total = recorded_sum(cohort, exchange, weight_C)
@@ -208,7 +210,7 @@ def _summed_by_function(cohort: Cohort, exchange: Exchange) -> Tensor:
 
 
 def _rows(result: Any, cohort: Cohort, exchange: Exchange) -> Parts:
-    """Return a client function's result as parts.
+    """Validate a client function's result, and return it as a tuple of tensors [C, ...].
 
     Raises:
         ConfigError: it is not a row for each client, nor a tuple of such.
@@ -248,7 +250,7 @@ def reply(worker: ClientWorker, exchange: Exchange) -> Partial:
     plan = exchange.plan
     values = exchange.values
     code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
-    # Users' code must draw the same numbers on any host.
+    # Users' code must draw the same numbers on any worker.
     needs_seed = worker.own_code or global_generators.has_own_code(code)
     kind = memory_key(exchange)
     sums = _Sums(exchange)
@@ -297,7 +299,7 @@ def reply(worker: ClientWorker, exchange: Exchange) -> Partial:
 
 
 def _same_attacks(exchange: Exchange, begin: int, end: int) -> list[tuple[int, int]]:
-    """Cut a block of asynchronous clients between those that began under different attacks."""
+    """Split a block of asynchronous clients into (begin, end) ranges that started under the same active attacks."""
     version_C = exchange.plan.tasks.version_C
     turns = exchange.plan.attack_turns
     if version_C is None or not turns:
@@ -308,7 +310,7 @@ def _same_attacks(exchange: Exchange, begin: int, end: int) -> list[tuple[int, i
 
 
 def _hold_sums(worker: ClientWorker, partial: Partial, ticket: int) -> Partial:
-    """Keep an answer's sums on the worker. Return the answer with only a bound on their magnitude."""
+    """Keep a reply's sums on the worker. Return the reply with only a bound on their magnitude."""
     worker.held[ticket] = partial.nodes
     extremes = [extreme for parts in partial.nodes.values() for part in parts for extreme in part.aminmax()]
     return replace(partial, nodes={}, bound=torch.stack(extremes).abs().sum().item())
@@ -322,7 +324,7 @@ def memory_key(exchange: Exchange) -> Hashable:
 
 
 def on_device(value: Any, device: torch.device) -> Any:
-    """A shared value as client functions receive it: with aligned tensors on their device."""
+    """Return a broadcast value as client functions receive it: on their device, with aligned memory."""
     if isinstance(value, LazyTable) and device.type == "cpu" and value.rows[0].is_cpu:
         return value  # its copy will be aligned
     if isinstance(value, Table):
@@ -331,7 +333,7 @@ def on_device(value: Any, device: torch.device) -> Any:
 
 
 class _Sums:
-    """Collects the results of a worker's blocks."""
+    """Accumulates the results of a worker's blocks into its reply."""
 
     def __init__(self, exchange: Exchange) -> None:
         plan = exchange.plan
@@ -346,7 +348,7 @@ class _Sums:
         self._bits: list[Tensor] = []
 
     def add(self, block: int, stacks: Iterator[BlockResult]) -> None:
-        """Add a block, from the results of its stacks."""
+        """Add a block, given the results of the vectorised batches into which it was split."""
         parts = map(self._record_result, stacks)
         if self._reduce == "rows":
             self._partial.rows += parts
@@ -369,7 +371,7 @@ class _Sums:
         return result.parts
 
     def partial(self, keeps: bool) -> Partial:
-        """Return the worker's answer; ``keeps`` if its clients keep rows."""
+        """Return the worker's reply; ``keeps`` says whether its clients keep state between rounds."""
         partial = self._partial
         partial.nodes = self._tree.nodes
         partial.keeps = keeps
@@ -381,7 +383,7 @@ class _Sums:
 
 
 def _as_array(parts: list[Tensor]) -> np.ndarray:
-    """Return a copy of the tensors, one after the other."""
+    """Concatenate tensors into a new NumPy array."""
     joined = torch.cat(parts) if len(parts) > 1 else parts[0]
     return joined.cpu().numpy().copy()
 
@@ -413,7 +415,7 @@ def _run_or_explain(cohort: Cohort, exchange: Exchange) -> BlockResult:
 
 
 def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
-    """Identify the client that failed by running each alone; name all of them if only the stack fails."""
+    """Return an error message that names the failing client, found by running each alone; all, if none fails alone."""
     who = f"clients {cohort.ids_C[0]}..{cohort.ids_C[-1]} (when vectorised together; none of them alone)"
     for c, i in enumerate(cohort.ids_C):
         alone = Cohort(cohort.worker, cohort.plan, cohort.begin + c, cohort.begin + c + 1, measure=True)
@@ -422,7 +424,7 @@ def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
             run_block(alone, replace(exchange, shared=shared, sums=False))
         except Exception as client_error:
             who = f"client {i}"
-            if client_error.__context__ is error:  # the stack's error is the same one again
+            if client_error.__context__ is error:  # the batch's error is the same one again
                 client_error.__context__ = None
             error = client_error
             break

@@ -1,4 +1,4 @@
-"""An experiment's channel between clients and server. ``downlink.py`` and ``uplink.py`` run it for one round."""
+"""The transforms and compressor between clients and server. ``downlink.py`` and ``uplink.py`` apply them in a round."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ class Channel:
 
 @dataclass(frozen=True)
 class Message:
-    """A shared value that clients can derive from the last one and these bits.
+    """A value for all clients with an explicit size: they can derive it from the previous value and ``bits`` bits.
 
     Args:
         value: the value that client functions receive.

@@ -27,7 +27,7 @@ Known = list[dict[str, Tensor]]
 
 
 def send(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> tuple[tuple[Tensor, ...], Tensor]:
-    """Return parts as the server receives them, and the bits that each client sends, [C].
+    """Apply the uplink transforms to a client function's outputs. Return them, and each client's bits sent, [C].
 
     Every row as long as the model goes through the transforms. Shorter ones are sent as they are.
     """
@@ -55,7 +55,7 @@ def send(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> tuple
 
 
 def over_senders(exchange: Exchange) -> OverSenders | None:
-    """Return the rule's own compressor if it asks for a mean over senders."""
+    """Return the rule's compressor if it averages each coordinate over only the clients that sent it; else None."""
     last = exchange.uplink[-1].transform if exchange.uplink else None
     return last if isinstance(last, OverSenders) else None
 
@@ -68,8 +68,8 @@ def _several_sent(
     for e, rows_CP in enumerate(part.flatten(1, -2).unbind(1)):
         of_row = lambda name, v, e=e: v.flatten(0, -2)[e] if name.startswith(f"{p}.") else v
         mine = [{n.removeprefix(f"{p}."): of_row(n, v) for n, v in told.items()} for told in known]
-        own_CP = rows_CP.clone(memory_format=torch.contiguous_format)
-        sent_CP, bits = _parameters_sent(cohort, exchange, f"{p}:{e}", own_CP, mine)
+        copy_CP = rows_CP.clone(memory_format=torch.contiguous_format)
+        sent_CP, bits = _parameters_sent(cohort, exchange, f"{p}:{e}", copy_CP, mine)
         sent.append(sent_CP)
         total = total + bits
     return torch.stack(sent, 1).view(part.shape), total
@@ -78,7 +78,7 @@ def _several_sent(
 def _parameters_sent(
     cohort: Cohort, exchange: Exchange, p: str, rows_CP: Tensor, known: Known
 ) -> tuple[Tensor, Tensor | float]:
-    """As ``_transform_part``, but running statistics skip the transforms unless one must see them."""
+    """As ``_transform_part``, but running statistics bypass the transforms unless a privacy mechanism covers them."""
     if not cohort.statistics or any(stage.transform.covers for stage in exchange.uplink):
         return _transform_part(cohort, exchange, p, rows_CP, known)
     trained, P = cohort.P - cohort.statistics, cohort.P
@@ -91,7 +91,7 @@ def _parameters_sent(
 def _transform_part(
     cohort: Cohort, exchange: Exchange, p: str, rows_CP: Tensor, known: Known
 ) -> tuple[Tensor, Tensor | float]:
-    """Part p of the rows as the server receives it, and the bits that each client sent for it."""
+    """Apply all transforms to the rows of output ``p``. Return them as received, and the bits that each client sent."""
     bits: Tensor | float = FLOAT * rows_CP.shape[1]
     message = f"uplink.{exchange.name}.{p}"
     for i, stage in enumerate(exchange.uplink):
@@ -111,6 +111,7 @@ def _report(cohort: Cohort, place: int, name: str, value_C: Tensor) -> None:
 
 
 def _refuse_unprotected(exchange: Exchange, part: Tensor) -> None:
+    """Raise ConfigError if a privacy mechanism is in use, since it would not cover an output of this shape."""
     for transform in (stage.transform for stage in exchange.uplink):
         if transform.covers:
             raise ConfigError(
@@ -121,12 +122,12 @@ def _refuse_unprotected(exchange: Exchange, part: Tensor) -> None:
 
 
 def matters(numbers: int, P: int) -> bool:
-    """Return whether so many numbers are more than the counts and steps that travel beside a model's rows."""
+    """Return whether ``numbers`` values are more than the few counters that accompany a model of P parameters."""
     return numbers > max(4, P / 10)
 
 
 def warn_of_untouched(transforms: tuple[Transform, ...], what: str) -> None:
-    """Warn that transforms leave a message as it is."""
+    """Warn that the uplink transforms do not apply to the message that ``what`` describes."""
     changing = [transform for transform in transforms if not transform.on_data]
     if changing:
         warnings.warn(
@@ -138,7 +139,7 @@ def warn_of_untouched(transforms: tuple[Transform, ...], what: str) -> None:
 
 
 def _copy_if_shared(cohort: Cohort, rows_CP: Tensor, others: tuple[Any, ...]) -> Tensor:
-    """Rows that may be overwritten: a copy if they share memory with rows that clients keep or with other values."""
+    """Return rows that are safe to overwrite: a copy if they share memory with clients' state or with ``others``."""
     kept = [*cohort.worker.rows.tensors.values(), *cohort.state.handed_out()]
     kept += [v.rows_GP if isinstance(v, Table) else v for v in others if isinstance(v, (Table, Tensor))]
     shared = rows_CP.untyped_storage().data_ptr() in {t.untyped_storage().data_ptr() for t in kept}
@@ -148,7 +149,7 @@ def _copy_if_shared(cohort: Cohort, rows_CP: Tensor, others: tuple[Any, ...]) ->
 def honest_rows(
     cohort: Cohort, function: Callable[..., Any], squares: float, *shared: Any
 ) -> tuple[Tensor, ...]:
-    """Client function: the rows of another one as Byzantine clients observe them.
+    """Client function that returns the rows of another one, as Byzantine clients observe them.
 
     Args:
         cohort: the clients. Those without weight give zeros, since their rows may not be finite.

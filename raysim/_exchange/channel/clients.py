@@ -1,6 +1,6 @@
-"""Clients: a rule's handle on this round's cohort.
+"""``Clients``: the object through which an aggregation rule communicates with this round's cohort.
 
-Data only passes between clients and server in its exchanges, so these count the bits. Each client uploads its row, at
+All data between clients and server passes through exchanges, which count the bits. Each client uploads its row, at
 32 bits a number or as the uplink compresses it, and downloads the shared values that are messages:
 
 - Tensors and arrays with dimensions are messages of 32 bits a number, also inside tuples, lists and dictionaries. The
@@ -167,7 +167,7 @@ class Clients(Ledger):
     def exchange(
         self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
     ) -> list[Partial]:
-        """Send a request to the cohort, and count what it costs. ``reply.run_block`` is the clients' half.
+        """Send a request to the cohort, and count what it costs. ``run_block`` is the clients' half.
 
         Args:
             exchange: the rule's client function and its values, as the server has them.
@@ -175,7 +175,7 @@ class Clients(Ledger):
             sends: whether clients send the rows; if not, the simulator only looks at them.
 
         Returns:
-            A list of one answer, which covers all clients.
+            A list of one reply, which covers all clients.
         """
         sends = sends and exchange.reduce != "none"
         before = self.received
@@ -206,8 +206,8 @@ class Clients(Ledger):
         return [reply]
 
     def _check_work(self, exchange: Exchange, reply: Partial) -> Work:
-        """Return the work for the clock, and warn of work and traffic that are not counted."""
-        if self.round.bit_count() <= 1:  # ever more rarely, since small rounds take only microseconds
+        """Return the computation that the simulated clock should time, and warn of uncounted work and traffic."""
+        if self.round.bit_count() <= 1:  # only at 0 and powers of two: small rounds take microseconds
             warn_of_free_tensors(exchange, self._downlink.values_sent, self._P)
         asynchronous = self.plan.tasks.version_C is not None
         return timed_work(
@@ -215,12 +215,12 @@ class Clients(Ledger):
         )
 
     def _continue_reports(self, reply: Partial) -> None:
-        """Make the reports of some of a round's steps cover the earlier ones too."""
+        """Add the local steps of this round's earlier exchanges to the step counts that a reply reports."""
         if reply.work.trained and STEPS in reply.reports and any(work.trained for work in self.works):
             reply.reports[STEPS] = reply.reports[STEPS] + self.reports[STEPS]
 
     def _collective(self, reply: Partial, exchange: Exchange) -> Collective:
-        """Return how rows travel without a server. Only dense rows can be added on their way."""
+        """Return the cost of sending a reply without a server: an all-reduce for dense sums, else an all-gather."""
         bits_C = np.broadcast_to(sent_bits(reply), self.number)
         encoded = self._message_encoding(exchange)
         plain = (bits_C == FLOAT * reply.width).all()
@@ -239,15 +239,15 @@ class Clients(Ledger):
         return exchange.encoded
 
     def _round_sums(self, reply: Partial, exchange: Exchange) -> None:
-        """Round the sums of an all-reduce to the format in which they travel back."""
+        """Quantise the sums of an all-reduce in place, to the format in which they travel back."""
         encoded = self._message_encoding(exchange)
         if encoded is None or exchange.reduce == "rows" or not encoded.compressor.dense:
             return
         compressor = for_sums(encoded.compressor)
         if compressor is None:
             return
-        own = encoded is exchange.encoded
-        width = sum(shape.numel() for shape in encoded.shapes) if own else self._P
+        encoded_by_rule = encoded is exchange.encoded
+        width = sum(shape.numel() for shape in encoded.shapes) if encoded_by_rule else self._P
         sums = [part for part in reply.parts if part.shape[-1] == width]  # others are sent as they are
         key = self.key(f"sum {exchange.number}")
         round_again(
@@ -255,7 +255,7 @@ class Clients(Ledger):
         )
 
     def _count_on_ring(self, collective: Collective) -> Collective:
-        """Count the bits that pass the ring."""
+        """Add the traffic of a collective to the round's counts of bits, and return the collective."""
         bits = round(float(collective.sent_C.sum()))
         self.bits_C += collective.sent_C
         self.bits_up += bits
@@ -263,7 +263,10 @@ class Clients(Ledger):
         return collective
 
     def _training_counts(self, reply: Partial) -> tuple[np.ndarray, np.ndarray] | None:
-        """Return the steps and examples that a training function drew, unless the round was planned by others."""
+        """Return the steps and examples that a user's training function reported, [C] each.
+
+        Return None if there are no such reports, or if the clients' times were fixed before they trained.
+        """
         if self.late is not None or EXAMPLES not in reply.reports:
             return None
         return reply.reports[STEPS], reply.reports[EXAMPLES]
@@ -302,7 +305,7 @@ class Clients(Ledger):
     def _honest(
         self, exchange: Exchange, shared: tuple[Any, ...], weight_C: np.ndarray, squares: float
     ) -> tuple[Tensor, ...]:
-        """Weighted means of what clients are about to send, and of its squares. Nothing is counted as sent for it."""
+        """Return weighted means of the rows that clients are about to send, and of their squares; count no bits."""
         plan = replace(exchange.plan, weight_C=weight_C.astype(np.float64))
         values = (exchange.function, squares, *shared)
         request = Exchange(honest_rows, values, plan, "mean", measure=True, number=self._exchanges)
@@ -379,8 +382,8 @@ class Clients(Ledger):
         self.evaluates = True
         x_P = self._with_statistics(x_P.cpu())
         if isinstance(layout, PersonalLayers):
-            own_K = self.mean(personal_parameters, uniform=True, measure=True)
-            x_P = layout.join_rows(x_P, own_K[None])[0]
+            personal_K = self.mean(personal_parameters, uniform=True, measure=True)
+            x_P = layout.join_rows(x_P, personal_K[None])[0]
         return separate_module(Modules(module, network), x_P)
 
     @property
@@ -393,7 +396,7 @@ class Clients(Ledger):
         return self._on_cpu.server_model(self._with_statistics(x_P))
 
     def _with_statistics(self, value: Any) -> Any:
-        """Return models, [P] or [C, P], as ``ServerStatistics.complete`` does, and other values as they are."""
+        """Fill in the running statistics of models [P] or [C, P] from a user's rule; other values pass unchanged."""
         is_model = isinstance(value, Tensor) and value.shape[-1:] == (self._P,) and value.dim() <= 2
         if not (self.statistics and self._channel.own_rule and is_model and value.is_cpu and value.numel()):
             return value
@@ -405,7 +408,7 @@ class Clients(Ledger):
 
         ``side`` has ``server_model``, ``public``, ``key`` and ``server_computes``, and the ``device`` of its networks.
         The values are passed as they are, and tensors in the result come back on the CPU. The function may run in an
-        actor, and again on the CPU if the GPU has no room, so it must change nothing outside itself.
+        actor, and again on the CPU if GPU memory runs out, so it must change nothing outside itself.
         """
         worker_group: Any = self.worker_group
         values = tuple(map(self._with_statistics, values))
@@ -726,7 +729,7 @@ class Clients(Ledger):
         return rows_KP
 
     def _check_kept(self, how: str) -> None:
-        """Refuse to send kept rows of several lengths, and warn that the uplink does not change kept rows."""
+        """Reject sending per-client state if networks differ, and warn that uplink transforms do not apply to it."""
         if self.kinds:
             raise ConfigError(
                 f"Clients.{how} needs clients with the same network. Use Clients.mean, or one network."
@@ -768,7 +771,7 @@ class Clients(Ledger):
         return self._channel.protects
 
     def settled(self, server: Server) -> Server:
-        """The server after the round, with its running statistics and the state of channel and clock."""
+        """End the round, and return the server with its running statistics and the state of channel and clock."""
         self._downlink.settle(answered=self._uplink.used)
         self._uplink.settle(self.cohort_shows)
         if self.protects:
@@ -778,7 +781,7 @@ class Clients(Ledger):
         return self.skipped(server)
 
     def skipped(self, server: Server) -> Server:
-        """The server with the state of channel and clock: all that changes if no client is counted."""
+        """Return the server with the new state of channel and clock, which alone change if no client is counted."""
         if not self.number and not self.plan.expected:  # an empty secret sample still gets its noise
             self._uplink.settle_skipped()
         state = replace(

@@ -1,6 +1,10 @@
-"""The messages of an exchange: the server's request, the workers' answers, and their sum.
+"""The messages of an exchange: the server's request, the workers' replies, and their sum.
 
-``Clients.exchange`` is the server's half of an exchange, and ``reply.run_block`` the clients' half.
+In an exchange the server sends values to a cohort of C clients, each runs a client function, and the results are
+reduced. A row is one client's flat vector, usually of the model's P parameters. A part is one of the tensors that the
+function returns. A block is a group of clients that one worker computes together.
+
+``Clients.exchange`` is the server's half of an exchange, and ``run_block`` the clients' half.
 """
 
 from __future__ import annotations
@@ -32,12 +36,12 @@ Node = tuple[int, int]
 
 ROWS_LIMIT = 4 << 30  # bytes of client rows that one process may gather
 HEAVY = 1 << 20
-"""Bytes of a sum above which nodes add those of their actors, and then slices: sending takes longer than calls."""
+"""Bytes of a sum above which nodes add their actors' sums, then a slice each, as calls cost less than sending."""
 
 
 @dataclass(frozen=True)
 class Stage:
-    """A transform of the uplink in one exchange.
+    """One uplink transform, with the values that the server sends for it in one exchange.
 
     Args:
         transform: an attack, a privacy mechanism or a compressor.
@@ -74,8 +78,8 @@ class Exchange:
         measure: do not change the rows that clients keep.
         statistics_S: running statistics of the global model, if clients send their changes apart from the rows that
             rules receive (see ``batch_norm_averaging.py``).
-        number: exchanges that the rule has made in this round before, without measurements.
-        name: under which transforms keep memories and draw random numbers (see ``message_names.py``).
+        number: how many exchanges the rule has already made in this round, not counting measurements.
+        name: the key for the transforms' state and random numbers (see ``message_names.py``).
         uplink: the transforms of the rows, in their order.
         record: what workers keep of the rows for ``Simulation.record`` (see ``message_recorder.py``).
         sums: the function may be given the clients' weights, and then returns the sum of its rows.
@@ -133,7 +137,7 @@ class Exchange:
 
 @dataclass
 class Partial:
-    """One worker's answer to an exchange.
+    """One worker's reply to an exchange.
 
     Args:
         nodes: sums over its blocks, as nodes of the tree.
@@ -145,7 +149,7 @@ class Partial:
         work: what each client computed.
         weight: sum of its clients' weights.
         moved: index of the part whose last columns are changes of running statistics; None for no such part.
-        bound: no number in the total of the sums that are held has a larger magnitude; NaN if one is NaN.
+        bound: upper bound on the absolute values in the total of the sums kept on workers; NaN if one is NaN.
         width_C: numbers that each client sends, if they are of several kinds. ``width`` is then that of their sum.
     """
 
@@ -168,7 +172,7 @@ class Partial:
 
 
 def add_sums(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool = True) -> tuple[Tensor, ...]:
-    """Return the sum of two sums, part by part; in the tensors of the first, if it may be overwritten.
+    """Add two partial sums, tensor by tensor. With ``overwrite``, the tensors of the first may hold the result.
 
     Sums by group have a row for only those groups that are in them. Their first part lists these groups, as integers in
     increasing order. So their cost does not grow with the number of groups.
@@ -178,15 +182,15 @@ def add_sums(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool 
         return tuple(add(a, b) for a, b in zip(own, more, strict=True))
     if torch.equal(own[0], more[0]):
         return own[0].clone(), *add_sums(own[1:], more[1:], overwrite)
-    group_K, place = torch.unique(torch.cat([own[0], more[0]]), return_inverse=True)
-    own_at, more_at = place.split([len(own[0]), len(more[0])])
+    group_K, index = torch.unique(torch.cat([own[0], more[0]]), return_inverse=True)
+    own_at, more_at = index.split([len(own[0]), len(more[0])])
     own_at, more_at = own_at.to(own[1].device), more_at.to(own[1].device)
     spread = lambda rows: rows.new_zeros(len(group_K), *rows.shape[1:]).index_add_(0, own_at, rows)
     return group_K, *(spread(a).index_add_(0, more_at, b) for a, b in zip(own[1:], more[1:], strict=True))
 
 
 class Tree:
-    """Adds sums of blocks over a fixed binary tree, so that the bits depend only on the number of blocks.
+    """Adds the sums of blocks over a fixed binary tree, so that rounding depends only on the number of blocks.
 
     Each worker adds the siblings that it has, and sends the remaining nodes. They may arrive in any order. While it
     trains the last of 2^k blocks, a worker holds k sums.
@@ -205,8 +209,8 @@ class Tree:
             if sibling in self.nodes:
                 other = self.nodes.pop(sibling)
                 # The sum of two numbers is the same in either order.
-                own, more = (value, other) if sibling in self._borrowed else (other, value)
-                value, borrowed = add_sums(own, more, not (borrowed and sibling in self._borrowed)), False
+                first, more = (value, other) if sibling in self._borrowed else (other, value)
+                value, borrowed = add_sums(first, more, not (borrowed and sibling in self._borrowed)), False
             elif index & 1 or (index + 1) << level < self.leaves:
                 break  # the sibling is on another worker, or has not arrived yet
             level, index = level + 1, index >> 1
@@ -226,7 +230,7 @@ class Tree:
 
 
 def sums_sent(blocks: int, senders: int) -> int:
-    """Return how many sums remain if each sender adds an equal run of blocks as far as the tree allows."""
+    """Return how many partial sums are sent if each sender adds an equal range of blocks as far as the tree allows."""
     sums = 0
     for first, end in itertools.pairwise(-(-sender * blocks // senders) for sender in range(senders + 1)):
         while first < end:
@@ -238,12 +242,12 @@ def sums_sent(blocks: int, senders: int) -> int:
 
 
 def ask(worker_group: WorkerGroup, exchange: Exchange) -> Partial:
-    """Return the answer of the whole cohort to a request. Nothing is counted."""
+    """Run an exchange on all workers, and return their joined reply. No bits or simulated time are counted."""
     return join_replies(worker_group.exchange(exchange), exchange.plan.blocks)
 
 
 def join_replies(partials: list[Partial], blocks: int) -> Partial:
-    """Join the workers' answers for a cohort of so many blocks into one, on the CPU."""
+    """Join the workers' replies for a cohort of ``blocks`` blocks into one, on the CPU."""
     first, tree = partials[0], Tree(blocks)
     for partial in partials:
         for node, value in partial.nodes.items():
@@ -265,7 +269,7 @@ def join_replies(partials: list[Partial], blocks: int) -> Partial:
 
 
 def joined_reports(parts: list[dict[str, np.ndarray]]) -> dict[str, np.ndarray]:
-    """Join the reports of several groups of clients; NaN for those that lack one which others have."""
+    """Concatenate the reports of several groups of clients by name, with NaN where a group lacks a report."""
     names = dict.fromkeys(name for part in parts for name in part)
     missing = lambda part: np.full(len(next(iter(part.values()), ())), np.nan, np.float32)
     return {name: np.concatenate([p[name] if name in p else missing(p) for p in parts]) for name in names}
@@ -283,7 +287,7 @@ def concat_rows(partials: list[Partial]) -> tuple[Tensor, ...]:
 
 
 def require_gatherable(clients: int, width: int) -> None:
-    """Refuse to gather more rows of ``width`` numbers than one process should hold."""
+    """Raise ConfigError if the clients' float32 rows of ``width`` numbers exceed ``ROWS_LIMIT`` bytes in total."""
     need = clients * width * 4
     if need > ROWS_LIMIT:
         raise ConfigError(
@@ -294,7 +298,7 @@ def require_gatherable(clients: int, width: int) -> None:
 
 
 class WorkerGroup(Protocol):
-    """Workers, in this process or in Ray actors."""
+    """The interface to all workers that compute for clients, whether in this process or in Ray actors."""
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """Run a client function on every worker's part of the cohort; partials in the order of the plan."""

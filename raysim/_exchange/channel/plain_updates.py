@@ -1,4 +1,7 @@
-"""Lets a user's client function that only returns ``cohort.update(...)`` sum without rows, as built-in ones do."""
+"""Fast path for a user's client function that only returns ``cohort.update(...)``: sum without per-client rows.
+
+Such a function is recognised by its bytecode, and is then given the clients' weights, as built-in ones are.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +34,7 @@ def is_plain_update(function: Callable[..., Any]) -> bool:
 
 @functools.lru_cache(maxsize=256)
 def _returns_update(code: CodeType, position: int) -> bool:
+    """Return whether bytecode only returns ``update(...)`` of its argument at ``position``, which is the cohort."""
     steps = [step for step in dis.get_instructions(code) if step.opname not in _PROLOGUE]
     if code.co_argcount <= position or any("JUMP" in step.opname for step in steps):
         return False
@@ -49,12 +53,12 @@ def _returns_update(code: CodeType, position: int) -> bool:
 
 
 def may_sum(exchange: Exchange, worker: ClientWorker) -> bool:
-    """Return whether a worker may leave the sum to the client function. That rounds differently."""
+    """Return whether the client function may compute the weighted sum itself, which changes rounding errors."""
     return exchange.sums and (worker.network.facts.sums_updates or not is_plain_update(exchange.function))
 
 
 def with_weights(exchange: Exchange) -> Exchange:
-    """Return the request with a plain update made to take ``weight_C``."""
+    """Return the request with its function wrapped to accept ``weight_C``, if that only returns ``cohort.update``."""
     function = exchange.function
     if not is_plain_update(function):
         return exchange

@@ -1,4 +1,4 @@
-"""Views that notice what a part reads, so that no ε is reported after it has read data without noise."""
+"""Proxies that track what a component reads, so that no ε is reported after it has read data without noise."""
 
 from __future__ import annotations
 

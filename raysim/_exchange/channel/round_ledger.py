@@ -17,8 +17,8 @@ from raysim._exchange.channel.encoding import FLOAT
 from raysim._exchange.channel.exchange import Partial
 
 BITS = "message_bits"  # metric: bits that each client sent through transforms
-OF_STAGE = "report of stage "  # a transform's report travels under this, its position, a space and its name
-BITS_OF = "bits of the rows "  # a report of ``parts.compress`` travels under this and the name of its rows
+OF_STAGE = "report of stage "  # prefix of a transform's report; its position, a space and the name follow
+BITS_OF = "bits of the rows "  # prefix of a report of ``parts.compress``; the name of its rows follows
 LOST = (
     "The training of some clients diverged. The rule continues without them, and metrics leave them out. The metric "
     "lost_clients counts them in each round."
@@ -33,11 +33,11 @@ class Ledger:
         recording: whether workers keep what each client sends (see ``message_recorder.py``).
 
     Attributes:
-        reports: by name, [C]. Of several with one name, that of the client function, or else of the last transform.
+        reports: values [C] by name. If names clash, the client function's report wins, or else the last transform's.
         stage_reports: those of each transform, by its position in the uplink.
         withdrawn: why a column of ε does not hold after this round, by column.
         looks: client functions whose results the server got without a message, and whether each only measured.
-        cohort_shows: whether the model may show who took part, by more than their rows.
+        cohort_shows: whether the model may reveal who took part, other than through the rows that they sent.
     """
 
     withstand = old_names.Attribute("ignore_diverged_clients")
@@ -65,7 +65,7 @@ class Ledger:
         self._loss_steps_C: np.ndarray | None = None  # see ``LOSS_STEPS``
 
     def withdraw(self, columns: tuple[str, ...], reason: str) -> None:
-        """Say that these columns of ε do not hold, if the run has them (see ``_coordinator/privacy/guarantee.py``)."""
+        """Mark these columns of ε as invalid, if the run has them (see ``_coordinator/privacy/guarantee.py``)."""
         for column in columns:
             self.withdrawn.setdefault(column, reason)
 
@@ -128,7 +128,7 @@ class Ledger:
         return np.select([joins_C, steps_C == 0], [mean_C, earlier_C], loss_C)
 
     def _has_no_value(self, name: str) -> np.ndarray:
-        """Return the clients without this report: they took no step, or their training function returned none."""
+        """Return a mask [C] of the clients that lack a report: they took no step, or their function returned none."""
         if EXAMPLES in self.reports and name.startswith("train_"):
             return np.isnan(self.reports[name])
         if name == "train_loss" and self._loss_steps_C is not None:
@@ -136,7 +136,7 @@ class Ledger:
         return np.zeros(len(self._weight_C), bool)
 
     def _keep(self, name: str, value_C: np.ndarray) -> None:
-        """Keep a report where the part that made it reads it, and for the metrics."""
+        """Store a report [C] for the metrics, and for the transform or compressor that made it."""
         if name.startswith(BITS_OF):
             self._bits_of[name.removeprefix(BITS_OF)] = value_C
             return
@@ -144,8 +144,8 @@ class Ledger:
             self._of_functions.add(name)
             self.reports[name] = value_C
             return
-        place, _, name = name.removeprefix(OF_STAGE).partition(" ")
-        self.stage_reports[int(place)][name] = value_C
+        position, _, name = name.removeprefix(OF_STAGE).partition(" ")
+        self.stage_reports[int(position)][name] = value_C
         if name not in self._of_functions:
             self.reports[name] = value_C
 
@@ -174,7 +174,7 @@ class Ledger:
 
 
 def sent_bits(reply: Partial) -> float | np.ndarray:
-    """Bits that each client sends in the whole cohort's answer, [C], or one number for all."""
+    """Return the bits that each client sent in the whole cohort's reply, [C], or one number for all."""
     if reply.bits_C is None and reply.width_C is not None:
         return FLOAT * reply.width_C.astype(float)
     return float(FLOAT * reply.width) if reply.bits_C is None else reply.bits_C

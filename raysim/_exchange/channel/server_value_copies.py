@@ -1,4 +1,4 @@
-"""Lends a user's client function copies of the server's values, so that it may write to them."""
+"""Gives a user's client function copies of the server's values, so that it may write to them."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ DEEPEST = 4
 
 
 def timed_work(reply: Partial, timed: bool, planned: bool) -> Work:
-    """Return an answer's work for the clock, and take counted passes and skipped work out of its reports.
+    """Return the computation that the clock should time, and remove the counts of passes and skips from the reports.
 
     Args:
         reply: of the whole cohort.
@@ -64,7 +64,7 @@ def timed_work(reply: Partial, timed: bool, planned: bool) -> Work:
 
 
 def warn_of_free_tensors(exchange: Exchange, sent: Sequence[Tensor], P: int) -> None:
-    """Warn of tensors in a client function's closure, or inside objects that the downlink does not open.
+    """Warn of tensors that reach clients uncounted: in a function's closure, or inside arbitrary objects.
 
     Args:
         exchange: as the rule gave it.
@@ -73,7 +73,7 @@ def warn_of_free_tensors(exchange: Exchange, sent: Sequence[Tensor], P: int) -> 
     """
     closed = [v for v in leaves(exchange.shared) if not isinstance(v, (Tensor, np.ndarray, Table, Message))]
     found = {id(t): t.numel() for t in _tensors([exchange.function, *closed], DEEPEST)}
-    numbers = sum(found[place] for place in found.keys() - set(map(id, sent)))
+    numbers = sum(found[tensor_id] for tensor_id in found.keys() - set(map(id, sent)))
     if matters(numbers, P):
         warnings.warn(
             f"The client function {name_of(exchange.function)} gets {numbers:,} numbers through a closure or inside an "
@@ -93,7 +93,7 @@ def _tensors(value: Any, depth: int) -> Iterator[Tensor]:
 
 
 def _inside(value: Any) -> Iterator[Any]:
-    """Yield what a value holds. The settings of parts are known to clients from the start, and are left out."""
+    """Yield the values directly inside a value. Components' settings are left out, since clients know them already."""
     if isinstance(value, (list, tuple)):
         yield from value
     elif isinstance(value, Mapping):

@@ -8,6 +8,7 @@ server_link.py        delays at the server's link; shared_link.py shares a link 
 collectives.py        all-reduce and all-gather on a ring
 equal_time.py         numbers of local steps by speed
 round_clock.py        the clock of a round of a synchronous rule
+group_clocks.py       the times at the servers of groups, in exchanges on two levels
 in_flight_clients.py  the queue of working clients of an asynchronous rule; async_task_sampling.py draws their random
                       numbers
 

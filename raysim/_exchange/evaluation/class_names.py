@@ -1,4 +1,4 @@
-"""The numbers of classes that users name."""
+"""Resolves the classes that users give by name or by number to class indices."""
 
 from __future__ import annotations
 

@@ -65,22 +65,22 @@ class Metric(Plugin):
 
 
 def outputs_for(metric: Metric, network: NetworkFunction, out_n: Tensor) -> Tensor:
-    """Return a network's outputs, [n, ...], as a metric takes them."""
+    """Return a network's outputs, [n, ...], converted from probabilities to logits if the metric needs logits."""
     scores = find_head(network).scores if trait(metric, "takes_logits") else Scores.LOGITS
     return scores.logits(out_n) if scores in (Scores.PROBABILITIES, Scores.SIGMOIDS) else out_n
 
 
 def needs_outputs(metrics: Sequence[Metric], dataset: Dataset, examples: int) -> bool:
-    """Return whether metrics on so many examples are computed from all outputs at once.
+    """Return whether the metrics need the network's outputs for all ``examples`` examples in memory at once.
 
-    Those of a language model soon exceed any memory, so its metrics come from the loss where they can.
+    The outputs of a language model soon exceed any memory, so its metrics come from the loss where they can.
     """
     plain = type(dataset.loss) is CrossEntropy and all(m.of_cross_entropy(0.0) is not None for m in metrics)
     return bool(metrics) and not (plain and examples > memory_estimate.outputs_at_once(dataset))
 
 
 def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
-    """Refuse metrics that do not fit the data, or would need too much memory.
+    """Reject metrics that do not suit the data, or would need too much memory.
 
     Raises:
         ConfigError: the message names the metric and an alternative.
@@ -102,7 +102,7 @@ def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
 
 
 def _without_functions(value: Any) -> Any:
-    """Refuse plain functions, which do not say whether larger values are better."""
+    """Reject plain functions as metrics, since they do not say whether larger values are better."""
     for entry in value if isinstance(value, Sequence) else (value,):
         if callable(entry) and not isinstance(entry, (type, Metric)):
             name = getattr(entry, "__name__", "function")
@@ -125,4 +125,4 @@ def _with_distinct_names(metrics: tuple[Metric, ...]) -> tuple[Metric, ...]:
 Metrics = Annotated[
     tuple[Metric, ...], BeforeValidator(_without_functions), AfterValidator(_with_distinct_names)
 ]
-"""Metrics as a field."""
+"""The type of a validated configuration field that holds metrics."""

@@ -1,4 +1,4 @@
-"""What an evaluation function returns, as numbers by name."""
+"""Converts the return value of a user's evaluation function to a dictionary of named numbers."""
 
 from __future__ import annotations
 

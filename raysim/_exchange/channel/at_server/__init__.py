@@ -3,6 +3,7 @@
 downlink.py              counts and compresses what the server sends
 uplink.py                announces the transforms of the clients' rows, and applies their part at the server
 by_client_kind.py        splits an exchange among kinds of client
+in_id_order.py           presents the cohort to a user's gossip rule sorted by client id
 message_names.py         names messages, so that each has its own memory and random numbers
 server_model.py          a network that the server calls and trains, in simulated time
 server_training.py       such networks on the CPU or on the GPU of a worker

@@ -1,4 +1,4 @@
-"""The sum of an all-reduce travels back in the format of its messages, and so is rounded once more.
+"""Quantises the sum of an all-reduce again, since it travels back in the same format as the clients' messages.
 
 Each client sends every other one a piece of its message. That client adds the pieces in float32, rounds their sum, and
 sends it to all. Rounding the whole sum at once gives the same, so the simulator does that.

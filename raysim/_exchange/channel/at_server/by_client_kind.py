@@ -1,7 +1,8 @@
-"""An exchange with clients of several kinds: one request for each kind, in rows of its own length.
+"""Runs an exchange for clients with different networks (kinds): one request per kind, whose replies are merged.
 
-Values [..., P] are cut to the kind's columns. Rows as long as the kind's model return to these columns, and their mean
-is over each column's holders. All other messages are added as if the clients were alike.
+Values [..., P] are sliced to the columns that the kind has. Returned rows as long as the kind's model are scattered
+back to these columns, and each column is averaged over the clients that have it. All other messages are added as if
+the clients were alike.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ from raysim._exchange.channel.round_ledger import sent_bits
 
 @dataclass(frozen=True)
 class ForEachKind:
-    """A shared value that has been cut already, since each kind receives it in its own way."""
+    """A broadcast value with one version for each kind of client, already sliced to that kind's parameters."""
 
     values: tuple[Any, ...]
 
 
 class _Answer(NamedTuple):
-    """The answer of one kind, and the places of its clients in the cohort."""
+    """The reply of one kind of client, and the positions of its clients in the cohort."""
 
     kind: int
     places: np.ndarray
@@ -41,7 +42,7 @@ class _Answer(NamedTuple):
 
 
 def by_kind(run: Callable[[Exchange], list[Partial]], setup: Setup, exchange: Exchange) -> list[Partial]:
-    """Return the answers to a request, which ``run`` gives for clients that have the same network."""
+    """Split an exchange by kind of client, call ``run`` on each kind's request, and merge the replies."""
     kinds = setup.kinds
     if kinds is None or exchange.kind is not None:
         return run(exchange)
@@ -51,30 +52,30 @@ def by_kind(run: Callable[[Exchange], list[Partial]], setup: Setup, exchange: Ex
     by_id_C = np.argsort(plan.ids_C)
     replies = []
     for kind in dict.fromkeys(kind_C.tolist()):  # the first clients take the most steps
-        own = plan.only(kind_C == kind, steps_C)
+        kind_plan = plan.only(kind_C == kind, steps_C)
         values = [cut(value, kinds, kind) for value in exchange.values]
-        request = exchange.with_values(values, plan=own, kind=kind)
+        request = exchange.with_values(values, plan=kind_plan, kind=kind)
         request = replace(request, statistics_S=_statistics(exchange.statistics_S, kinds, kind))
         request = replace(request, latest_S=_statistics(exchange.latest_S, kinds, kind))
-        places = by_id_C[plan.ids_C.searchsorted(own.ids_C, sorter=by_id_C)]
-        replies.append(_Answer(kind, places, join_replies(run(request), own.blocks)))
+        positions = by_id_C[plan.ids_C.searchsorted(kind_plan.ids_C, sorter=by_id_C)]
+        replies.append(_Answer(kind, positions, join_replies(run(request), kind_plan.blocks)))
     return [_together(replies, kinds, exchange)]
 
 
 def with_unheld_weights(kinds: Kinds, ids_C: np.ndarray, before: Server, after: Server) -> Server:
-    """Return the server with the old values of weights that none of these clients holds, whose mean was 0."""
+    """Return ``after`` with the old values of the weights that no client in ``ids_C`` has, whose mean came out as 0."""
     held_P = kinds.holders(ids_C) > 0
     return after if held_P.all() else after.at(torch.where(held_P, after.x_P, before.x_P))
 
 
 def is_model(value: Any, P: int) -> bool:
-    """Return whether a value is a tensor, an array or a table whose rows have this length."""
+    """Return whether a value is a tensor, an array or a table whose last dimension has length P."""
     rows = value.rows[0] if isinstance(value, Table) else value
     return isinstance(rows, (Tensor, np.ndarray)) and rows.shape[-1:] == (P,)
 
 
 def cut(value: Any, kinds: Kinds, kind: int) -> Any:
-    """Return a shared value as a kind receives it."""
+    """Return a broadcast value with every [..., P] tensor, array or table in it sliced to one kind's columns."""
     if isinstance(value, ForEachKind):
         return value.values[kind]
     if type(value) in (tuple, list):
@@ -93,6 +94,7 @@ def cut(value: Any, kinds: Kinds, kind: int) -> Any:
 
 
 def _statistics(begun_S: Tensor | None, kinds: Kinds, kind: int) -> Tensor | None:
+    """Return the entries of the global running statistics [S] that one kind has; None if it has none."""
     number = kinds.checked[kind].statistics
     if begun_S is None or not number:
         return None
@@ -100,7 +102,7 @@ def _statistics(begun_S: Tensor | None, kinds: Kinds, kind: int) -> Tensor | Non
 
 
 def _together(replies: list[_Answer], kinds: Kinds, exchange: Exchange) -> Partial:
-    """Join the answers of all kinds into that of the cohort."""
+    """Merge the replies of all kinds into one reply for the whole cohort."""
     partials = [reply.partial for reply in replies]
     whole = Partial(
         keeps=any(partial.keeps for partial in partials),
@@ -117,13 +119,13 @@ def _together(replies: list[_Answer], kinds: Kinds, exchange: Exchange) -> Parti
         raise ConfigError(
             f"The client function {name_of(exchange.function)} must return as many tensors for every kind of client."
         )
-    places = range(len(partials[0].parts))
+    outputs = range(len(partials[0].parts))
     if exchange.reduce == "rows":
-        whole.rows = [tuple(_rows(replies, place, kinds, exchange) for place in places)]
+        whole.rows = [tuple(_rows(replies, index, kinds, exchange) for index in outputs)]
         whole.width = sum(part[0].numel() for part in whole.parts)
     elif exchange.reduce != "none":
         root = (exchange.plan.blocks - 1).bit_length(), 0
-        whole.nodes[root] = tuple(_sum(replies, p, kinds, exchange, p == whole.moved) for p in places)
+        whole.nodes[root] = tuple(_sum(replies, p, kinds, exchange, p == whole.moved) for p in outputs)
         whole.width = sum(part.numel() for part in whole.parts)
     return whole
 
@@ -137,11 +139,12 @@ def _of_clients(replies: list[_Answer], values: list[Any]) -> np.ndarray:
 
 
 def _order(replies: list[_Answer]) -> np.ndarray:
+    """Return the indices that bring values concatenated kind by kind into the order of the cohort, [C]."""
     return np.argsort(np.concatenate([reply.places for reply in replies]))
 
 
 def _parts(replies: list[_Answer], place: int, kinds: Kinds, exchange: Exchange) -> tuple[list[Tensor], bool]:
-    """Return one part of each kind's answer, and whether these are as long as their models.
+    """Return output number ``place`` of each kind's reply, and whether each is as long as its kind's model.
 
     Raises:
         ConfigError: their shapes differ in another way.
@@ -160,7 +163,7 @@ def _parts(replies: list[_Answer], place: int, kinds: Kinds, exchange: Exchange)
 
 
 def _sum(replies: list[_Answer], place: int, kinds: Kinds, exchange: Exchange, moved: bool) -> Tensor:
-    """Return the sum of one part; ``moved`` if its last columns are changes of running statistics."""
+    """Sum output number ``place`` over all kinds; ``moved`` if its last columns are changes of running statistics."""
     parts, models = _parts(replies, place, kinds, exchange)
     if not models:
         return functools.reduce(Tensor.add, parts)
@@ -177,14 +180,14 @@ def _sum(replies: list[_Answer], place: int, kinds: Kinds, exchange: Exchange, m
 
 
 def _over_holders(kinds: Kinds, ids_C: np.ndarray, weight_C: np.ndarray) -> Tensor:
-    """Return the factor that gives each column's holders the weight of the whole cohort, [P]."""
+    """Return for each column the cohort's total weight divided by that of the clients who have it, or else 0, [P]."""
     weight_C = np.abs(weight_C)
     held_P = kinds.holders(ids_C, weight_C)
     return torch.where(held_P > 0, float(weight_C.sum()) / held_P, 0.0).float()
 
 
 def _rows(replies: list[_Answer], place: int, kinds: Kinds, exchange: Exchange) -> Tensor:
-    """Return all clients' rows of one part. Measurements have zeros in the columns that a client lacks."""
+    """Return all clients' rows of output number ``place``. Measurements have zeros in columns that a client lacks."""
     parts, models = _parts(replies, place, kinds, exchange)
     if models and not exchange.measure:
         raise ConfigError(

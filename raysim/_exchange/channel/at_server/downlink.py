@@ -27,7 +27,7 @@ from raysim._exchange.channel.transforms import Compressor
 
 
 class Downlink:
-    """The server's messages in one round.
+    """Counts the bits of the server's messages to clients in one round, and applies the downlink compressor.
 
     Args:
         channel: has the compressor.
@@ -47,14 +47,14 @@ class Downlink:
         self.copies = dict(state.downlink)
         """The clients' copies of earlier messages, known to both sides."""
         self._received: list[tuple[Tensor, Any]] = []  # values that were sent, and as clients received them
-        self._held: list[tuple[Tensor, Tensor]] = []  # the same, of values that the cohort has from before
+        self._held: list[tuple[Tensor, Tensor]] = []  # likewise, for values that the cohort already has
         self._as_sent: dict[int, Tensor] = {}  # copies of what the user's rule has sent, by id
         self._repeats: Counter[str] = Counter()
         self._shortened = False  # the compressor has seen a row
-        self._in_full = 0  # numbers that each client downloaded past the compressor
+        self._in_full = 0  # numbers that each client downloaded uncompressed
 
     def send(self, name: str, shared: tuple[Any, ...], free: bool) -> tuple[Any, ...]:
-        """Return shared values as clients receive them. Unless ``free``, each counts when it is new or has changed."""
+        """Return the values as clients receive them. Unless ``free``, count the bits of each new or changed one."""
         return tuple(self._value(f"{name}.{i}", value, free) for i, value in enumerate(shared))
 
     def alone_for(self, ids: np.ndarray) -> np.ndarray:
@@ -71,7 +71,7 @@ class Downlink:
         return [sent for sent, _ in self._received]
 
     def settle(self, answered: bool) -> None:
-        """Warn of messages that passed the compressor by; ``answered`` if clients have sent anything."""
+        """Warn at the end of the round if messages bypassed the compressor; ``answered`` if clients sent anything."""
         unused = answered and not self._shortened
         if self.channel.downlink and (unused or matters(self._in_full, self.channel.P)):
             warnings.warn(
@@ -83,7 +83,7 @@ class Downlink:
             )
 
     def _value(self, name: str, value: Any, free: bool) -> Any:
-        """A shared value, with the values inside tuples, lists and dictionaries."""
+        """Send a value, recursing into tuples, lists and dictionaries, and return it as clients receive it."""
         if type(value) in (tuple, list):
             return type(value)(self._value(f"{name}.{i}", part, free) for i, part in enumerate(value))
         if type(value) in (dict, OrderedDict, ServerState):
@@ -96,6 +96,7 @@ class Downlink:
         return self._down(name, value, free)
 
     def _down(self, name: str, value: Any, free: bool) -> Any:
+        """Count and compress one value that is not a container, and return it as clients receive it."""
         tensor: Any = value.value if isinstance(value, Message) else value
         is_message = isinstance(tensor, Table) or (isinstance(tensor, Tensor) and tensor.dim())
         tensor = tensor.rows if isinstance(tensor, Table) else tensor
@@ -136,7 +137,7 @@ class Downlink:
             self._as_sent[id(tensor)] = tensor.detach().clone()
 
     def _is_same(self, held: Tensor, value: Any) -> bool:
-        """The user's rule has a copy of the model that candidates have received."""
+        """Return whether clients already hold ``value``. A user's rule has a copy, so its numbers are compared."""
         return is_equal(held, value) if self.channel.own_rule else held is value
 
     def _as_table(self, table: Table, received: Tensor) -> Table:
@@ -144,7 +145,10 @@ class Downlink:
         return Table(received, table.group_N) if compressed else table
 
     def _groups_received(self, name: str, rows_GP: Tensor, compressor: Compressor) -> Tensor:
-        """Each group's row as its clients receive it: all of them, as from a single server. The longest is timed."""
+        """Compress each group's row for all clients of that group, and return the rows as received, [G, P].
+
+        Simulated time counts the longest of these messages.
+        """
         trained, received_GP = self.channel.P - self.channel.statistics, rows_GP.clone()
         bits_G = np.zeros(len(rows_GP), np.int64)
         for g, row_P in enumerate(rows_GP):
@@ -158,7 +162,7 @@ class Downlink:
         return received_GP
 
     def _rows_received(self, name: str, rows: Tensor, compressor: Compressor) -> Tensor:
-        """Rows [..., P] as clients receive them. Each is a message, with its running statistics in full."""
+        """Compress each row of [..., P] as one message, and return them as received. Running statistics stay exact."""
         if rows.dim() > 1:
             return torch.stack(
                 [self._rows_received(f"{name}:{e}", r, compressor) for e, r in enumerate(rows)]
@@ -172,7 +176,7 @@ class Downlink:
         return torch.cat([received_P, rows[trained:]])
 
     def _count_in_full(self, numbers: int) -> None:
-        """Count numbers that each client of the cohort downloads in full."""
+        """Count uncompressed 32-bit numbers that each client of the cohort downloads."""
         self._in_full += numbers
         self.to_cohort(FLOAT * numbers)
 
@@ -186,7 +190,7 @@ class Downlink:
         self.downloaded, self.bits = self.downloaded + bits, self.bits + bits * self._total
 
     def _send_difference(self, name: str, value_P: Tensor, compressor: Compressor) -> tuple[Tensor, int]:
-        """The copy v̂ that clients have of a value v, updated by a compressed difference: v̂ <- v̂ + C(v - v̂).
+        """Update the clients' copy v̂ of a value v by a compressed difference: v̂ <- v̂ + C(v - v̂).
 
         The first time v is sent in full. Every client receives every message, or its copy would fall behind.
 
@@ -245,7 +249,7 @@ def leaves(value: Any) -> Iterator[Any]:
 
 
 class KindDownlink(Downlink):
-    """Counts and compresses rows [..., P] once for each kind. Arguments as for ``Downlink``."""
+    """A downlink that counts and compresses rows [..., P] for each kind of client. Arguments as for ``Downlink``."""
 
     def __init__(self, channel: Channel, plan: RoundPlan, total: int, state: ServerState) -> None:
         super().__init__(channel, plan, total, state)
@@ -276,19 +280,19 @@ class KindDownlink(Downlink):
         return received if self.channel.downlink and not isinstance(value, Table) else value
 
     def _send_to_kind(self, name: str, value: Any, kind: int) -> Any:
-        """Send a kind its columns, as a server of only these clients would."""
+        """Send one kind of client its columns of a value, as a server with only these clients would."""
         network = self._kinds.checked[kind]
-        own_C = self._kind_C == kind
+        in_kind_C = self._kind_C == kind
         channel = replace(
             self.channel, shapes=network.shapes, statistics=network.statistics, names=network.names
         )
-        plan = replace(self._plan, ids_C=self._plan.ids_C[own_C])
+        plan = replace(self._plan, ids_C=self._plan.ids_C[in_kind_C])
         link = Downlink(channel, plan, int(self._kinds.clients_G[kind]), ServerState())
         link.copies = self.copies
         link._repeats = self._repeats
         received = link._value(f"{name}.kind {kind}", cut(value, self._kinds, kind), free=False)
         self.bits += link.bits
-        self.downloaded = self.downloaded + own_C * link.downloaded
+        self.downloaded = self.downloaded + in_kind_C * link.downloaded
         self._alone_G[kind] += link.downloaded_alone
         self._shortened |= link._shortened
         self._in_full += link._in_full

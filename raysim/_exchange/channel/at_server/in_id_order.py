@@ -1,7 +1,7 @@
-"""Shows a user's rule its clients by increasing id, as the matrices of ``mix`` and ``neighbours`` number them.
+"""Presents the cohort to a user's rule sorted by client id, the order of the matrices of ``mix`` and ``neighbours``.
 
-The engine orders a cohort by the clients' work. A rule that gossips would have both orders before it, and could give
-one client the weight of another.
+Internally a cohort is sorted by the clients' amount of work. A rule that gossips would otherwise see both orders, and
+could give one client the weight of another.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raysim._exchange.channel.clients import Clients
 
 
 def names_mixing(rule: object) -> bool:
-    """Return whether the user's code in a rule names ``mix`` or ``neighbours``."""
+    """Return whether the user's code in a rule mentions ``mix`` or ``neighbours``, and so may gossip."""
     objects = (value for _, value in traversal.walk(type(rule), traversal.parts_of, most=20_000))
     uses = (use_of(function.__code__) for function in objects if traversal.is_own_function(function))
     return any({"mix", "neighbours"} & (use.names | use.strings) for use in uses)
@@ -67,5 +67,5 @@ class InIdOrder:
 
 
 def as_rule_sees(clients: Any, by_id: bool) -> Any:
-    """Return the argument of a rule's ``round``. The arrivals of an asynchronous rule keep their order."""
+    """Return ``clients`` for a rule's ``round``, sorted by id if ``by_id``. Asynchronous arrivals keep their order."""
     return InIdOrder(clients) if by_id and isinstance(clients, Clients) else clients

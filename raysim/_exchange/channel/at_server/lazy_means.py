@@ -1,4 +1,4 @@
-"""Means that stay on the workers until they are read.
+"""Means of clients' models whose partial sums stay on the workers until the server reads them.
 
 Under gossip the global model is only there to be measured. Workers still add their clients' rows in every round, since
 mixing overwrites them, but keep the sums. So a mean that a checkpoint or the end of a run turns out to need has the

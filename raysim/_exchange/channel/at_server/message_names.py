@@ -1,4 +1,4 @@
-"""Names of a rule's messages, under which the channel keeps memories and copies, and draws random numbers."""
+"""Gives each of a rule's messages a stable name, which keys compressor state, downlink copies and random numbers."""
 
 from __future__ import annotations
 
@@ -32,16 +32,16 @@ class MessageNames:
 
         Args:
             function: a client function.
-            kept: entries that last from round to round; the codes that were met are added.
+            kept: state that lasts from round to round; checksums of newly seen functions are added to it.
         """
         name, (inner, bound) = name_of(function), _unwrap_function(function)
         if getattr(inner, "__qualname__", "") != name or inner is not function or name == "<lambda>":
             name = _with_number(name, _place(f"{name}.codes", inner, kept))
         earlier, identity = self._named.setdefault(name, []), (getattr(inner, "__code__", inner), *bound)
-        place = next((i for i, other in enumerate(earlier) if _same(identity, other)), len(earlier))
-        if place == len(earlier):
+        index = next((i for i, other in enumerate(earlier) if _same(identity, other)), len(earlier))
+        if index == len(earlier):
             earlier.append(identity)
-        return _with_number(name, place, "+")
+        return _with_number(name, index, "+")
 
 
 def _with_number(name: str, place: int, sign: str = "#") -> str:
@@ -77,8 +77,8 @@ def _same(a: Any, b: Any) -> bool:
 
 
 def _place(entry: str, inner: Any, kept: MutableMapping[str, Tensor]) -> int:
-    """Return the position of a function's code among those that the run has met under one name."""
-    if str(inner.__module__).startswith("raysim."):  # these never take turns under one name
+    """Return the index of a function's code among those seen under one name, and add it to ``kept`` if it is new."""
+    if str(inner.__module__).startswith("raysim."):  # built-in functions never share a name
         return 0
     text, code = inner.__qualname__, getattr(inner, "__code__", None)
     if code is not None and inner.__name__ == "<lambda>":

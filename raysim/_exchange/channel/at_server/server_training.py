@@ -1,4 +1,4 @@
-"""What a server that trains computes with, on the CPU or on the GPU of a worker."""
+"""The networks and public examples for server-side training, on the CPU or on a worker's GPU."""
 
 from __future__ import annotations
 

@@ -33,11 +33,11 @@ from raysim._exchange.channel.sparse_mean import OverSenders
 from raysim._exchange.channel.transforms import Attack, Compressor, Transform
 
 Watch = Callable[[np.ndarray, float], tuple[Tensor, ...]]
-"""(weight_C, squares) -> weighted means of the parts that clients are about to send; see ``sending.honest_rows``."""
+"""(weight_C, squares) -> weighted means of the parts that clients are about to send; see ``honest_rows``."""
 
 
 class Uplink:
-    """Announces transforms to the clients, and lets them act on what the server receives.
+    """Runs the server's side of the uplink transforms (attacks, privacy, compressors) for one round.
 
     Args:
         channel: has the transforms.
@@ -110,16 +110,18 @@ class Uplink:
         return (*stages, *([] if last is None else [Stage(last, self._honest_statistics(last, watched))]))
 
     def _is_idle(self, transform: Transform) -> bool:
-        """Return whether this is an attack outside its rounds."""
+        """Return whether a transform is an attack that is not active in this round."""
         return isinstance(transform, Attack) and not self._plan.any_began(trait(transform, "active_rounds"))
 
     @property
     def idle(self) -> bool:
-        """True if all transforms are attacks outside their rounds. Sums then round as in an honest run."""
+        """True if all transforms are inactive attacks. Sums then have the same rounding errors as in an honest run."""
         return all(map(self._is_idle, self.channel.uplink))
 
     def _honest_statistics(self, transform: Transform, watched: Watch) -> dict[str, Tensor]:
-        """Return the statistics of honest rows that a transform watches, by part; zeros if no client is honest.
+        """Return the statistics of honest clients' rows that an attack observes; zeros if no client is honest.
+
+        The keys are "N.mean", "N.std" and "N.row" for output number N of the client function.
 
         "count" holds the number of honest clients in the cohort, and of all clients in it.
         """
@@ -170,7 +172,7 @@ class Uplink:
         return parts
 
     def settle(self, cohort_shows: bool) -> None:
-        """Let the transforms end the round, and warn of messages that passed them by."""
+        """Let the transforms update their state at the end of the round, and warn of messages that bypassed them."""
         if self._numbers and not self._rows:
             warn_of_untouched(self.channel.uplink, "shorter rows that this rule sends")
         equal = self._equal and not cohort_shows
@@ -178,7 +180,7 @@ class Uplink:
             transform.settle(replace(context, rows=self._rows, equal=equal, keeps=self._keeps))
 
     def follow(self, tried: Uplink) -> None:
-        """Take over how many rows each client sent before the round was skipped."""
+        """Copy the count of rows that each client sent from ``tried``, the uplink of a round that was then skipped."""
         self._rows = tried._rows
 
     def settle_skipped(self) -> None:
@@ -188,21 +190,24 @@ class Uplink:
 
 
 def _reports_for(transforms: tuple[Transform, ...], place: int, ledger: Ledger) -> WatchedReports:
-    """Return the reports as a transform reads them. Only its own keep ε, and only if no mechanism follows it."""
-    its_own = ledger.stage_reports[place]
+    """Return the clients' reports for the transform at index ``place``, wrapped to void ε if reading them leaks.
+
+    ε stays valid only if the transform reads reports that it made itself, and no privacy mechanism follows it.
+    """
+    stage_reports = ledger.stage_reports[place]
 
     def notice(name: str) -> None:
         reason = f"{type(transforms[place]).__name__} reads the clients' report '{name}', which has no noise"
-        if name not in its_own:
+        if name not in stage_reports:
             ledger.withdraw(broken_by(name), reason)
         elif any(later.covers for later in transforms[place + 1 :]):
             ledger.withdraw((EPSILON,), f"{reason}. To adapt the norm, give the mechanism clip=AdaptiveClip")
 
-    return WatchedReports(ChainMap(its_own, ledger.reports), notice)
+    return WatchedReports(ChainMap(stage_reports, ledger.reports), notice)
 
 
 def check_order(transforms: tuple[Transform, ...]) -> None:
-    """Refuse transforms that come after one that must be the last."""
+    """Raise ConfigError if a transform comes after one that must be the last, or would alter a compressed message."""
     for transform, after in itertools.pairwise(transforms):
         if isinstance(transform, Compressor) and after.fills:
             raise ConfigError(
