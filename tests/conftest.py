@@ -60,7 +60,7 @@ settings.load_profile("seeded")
 
 
 pytest_plugins = ["tests.support.schedule.plugin", "tests.support.schedule.recording"]
-collect_ignore = ["gpu"]  # unless it is named: see its conftest.py
+collect_ignore = ["system/gpu"]  # unless it is named: see its conftest.py
 
 
 def pytest_configure(config):

@@ -365,3 +365,11 @@ def test_each_way_to_search_a_message_is_found():
     ):
         found = searches_for_own_words({"writer": writer, "reader": ast.parse(code)})
         assert list(found) == [("reader", "has no effect")], code
+
+
+def test_strings_that_name_a_private_module_name_one_that_exists():
+    """Such strings go to ``python -m`` or ``import_module``, where no type checker follows them."""
+    texts = (text.value for path in SOURCES for text in strings_in(tree(path)))
+    for name in {name for text in texts for name in re.findall(r"raysim\._[a-z]+(?:\.[a-z_0-9]+)*", text)}:
+        parent, _, last = name.rpartition(".")
+        assert name in MODULES or (parent in MODULES and last in MODULES[parent].read_text()), name

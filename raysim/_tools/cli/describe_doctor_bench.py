@@ -97,9 +97,14 @@ def doctor(
         raise typer.Exit(1)
 
 
-BENCHMARKS = {"sweep": "raysim.tuning.benchmarks.sweep_bench"} | {
-    name: f"raysim._tools.bench.{name}"
-    for name in ("decoder", "large", "losses", "own_code", "private", "selection")
+BENCHMARKS = {
+    "sweep": "raysim.tuning.benchmarks.sweep_bench",
+    "decoder": "raysim._tools.bench.decoder",
+    "large": "raysim._tools.bench.large_models",
+    "losses": "raysim._tools.bench.losses",
+    "own_code": "raysim._tools.bench.training_function",
+    "private": "raysim._tools.bench.dpsgd",
+    "selection": "raysim._tools.bench.selection",
 }
 """The modules of the benchmarks that have their own options."""
 
