@@ -25,6 +25,7 @@ from raysim._actors import column_slices, transport
 from raysim._actors.between_nodes import THROUGH_HEAD, BetweenNodes, Posted
 from raysim._actors.client_actor import ClientActor
 from raysim._actors.cluster import placement_groups, reservations
+from raysim._actors.cluster.bundles import actor_bundles
 from raysim._actors.node_link import LinkError
 from raysim._actors.snapshot import exit_handlers, snapshot
 from raysim._actors.transport import Line
@@ -170,7 +171,7 @@ class ActorPool:
             seconds += self.placement.timeout  # the node may have to load its data first
         begin = time.monotonic()
         due = reservations.EACH
-        for_node = reservations.Wait(placement_groups.bundles(self.placement), self.placement.wait, self.tell)
+        for_node = reservations.Wait(actor_bundles(self.placement), self.placement.wait, self.tell)
         while self.admit(reservations.LOOK):
             waited = time.monotonic() - begin
             if self.absent.keys() <= placement_groups.without_node(self.placement, self.reserved):

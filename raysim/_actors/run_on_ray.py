@@ -22,6 +22,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, Place
 
 from raysim._actors import actor_pool, warm_actors
 from raysim._actors.cluster import placement_groups, reservations
+from raysim._actors.cluster.bundles import process_bundle
 from raysim._actors.cluster.survey import SEEING
 from raysim._actors.coordinator_actor import CoordinatorActor
 from raysim._actors.snapshot import snapshot
@@ -144,7 +145,7 @@ class _Follower:
         """Wait until the actor answers, which takes long on a busy machine, or if it needs a new node."""
         placement = started.placement
         group = None if placement.actors else started.reserved.group
-        for_node = reservations.Wait([placement_groups.process_bundle(placement)], placement.wait, self.tell)
+        for_node = reservations.Wait([process_bundle(placement)], placement.wait, self.tell)
         first = started.coordinator.ready.remote()
         waited = 0
         while not ray.wait([first], timeout=1)[0]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from raysim._actors.cluster.bundles import Bundle, actor_bundles, process_bundle
 from raysim._coordinator.launch import needs_actor
 from raysim._core.placement import Placement
 
@@ -36,16 +37,11 @@ class Hardware:
             return simulation
         return simulation.replaced(placement=replace(simulation.placement, device=self.device))
 
-    def bundle(self, placement: Placement) -> dict[str, float]:
-        """Return what Ray reserves for a process that trains."""
-        gpus = self.share or float(placement.device == "cuda")
-        return {"CPU": float(placement.threads or self.cpus), **({"GPU": gpus} if gpus else {})}
-
-    def bundles(self, placement: Placement) -> list[dict[str, float]]:
+    def bundles(self, placement: Placement) -> list[Bundle]:
         """Return what Ray reserves for one run or stack: for its process, or for its client actors."""
-        from raysim._actors.cluster import placement_groups  # imports Ray
-
-        return placement_groups.bundles(placement) if placement.actors else [self.bundle(placement)]
+        if placement.actors:
+            return actor_bundles(placement)
+        return [process_bundle(placement, self.share, self.cpus)]
 
     def device_of(self, placement: Placement) -> str:
         """Return the kind of device on which runs with a placement train."""

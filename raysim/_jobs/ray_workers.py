@@ -23,6 +23,7 @@ from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
 from raysim._actors import warm_actors
 from raysim._actors.actor_pool import finish_process
 from raysim._actors.cluster import placement_groups, ray_internals, reservations
+from raysim._actors.cluster.bundles import STRATEGY
 from raysim._actors.cluster.driver_node import DriverNode
 from raysim._actors.cluster.survey import SEEING
 from raysim._actors.snapshot import exit_handlers, snapshot
@@ -98,7 +99,7 @@ class RayPool(Pool[_Slot]):
         self._processes[0].active_at = self.now()
 
     def _add_process(self) -> _Slot:
-        return _Slot(ray.util.placement_group(self._bundles, strategy="PACK"))
+        return _Slot(ray.util.placement_group(self._bundles, strategy=STRATEGY))
 
     def _end_processes(self, processes: list[_Slot]) -> None:
         def end() -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from raysim._actors.cluster import placement_groups
+from raysim._actors.cluster.bundles import actor_bundles
 from raysim._coordinator.incremental_run import IncrementalRun
 from raysim._experiment.storage.manifest import CheckpointError
 from raysim._jobs.trial_checkpoints import FACTS, read_facts
@@ -68,9 +69,7 @@ class SingleTrial:
 
     def _begin(self) -> None:
         size = (
-            len(placement_groups.bundles(self.definition.base.placement))
-            if self.definition.base.placement.actors
-            else 0
+            len(actor_bundles(self.definition.base.placement)) if self.definition.base.placement.actors else 0
         )
         for i, seed in enumerate(self.seeds):
             simulation = self.worker.simulation(self.values, seed)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import replace
 from typing import Any
 
@@ -11,6 +10,7 @@ from ray import tune
 
 from raysim._actors import warm_actors
 from raysim._actors.cluster import capacity, placement_groups, reservations
+from raysim._actors.cluster.bundles import STRATEGY, Bundle, bundles_per_node
 from raysim._core.machine.cores import cores
 from raysim._core.placement import Placement
 from raysim._core.plugin import ConfigError
@@ -24,9 +24,9 @@ def resources(definition: SweepDefinition, hardware: Hardware = AS_PLACED) -> An
     place = definition.base.placement
     if place.actors == 0:
         hardware = replace(hardware, share=hardware.share or definition.block.gpus or 0.0)
-        return tune.PlacementGroupFactory([hardware.bundle(place)])
+        return tune.PlacementGroupFactory(hardware.bundles(place), strategy=STRATEGY)
     seeds = 1 if definition.one_trial_per_seed else len(definition.seeds)
-    return tune.PlacementGroupFactory([{}, *(placement_groups.bundles(place) * seeds)])
+    return tune.PlacementGroupFactory([{}, *(hardware.bundles(place) * seeds)], strategy=STRATEGY)
 
 
 def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) -> None:
@@ -37,7 +37,9 @@ def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) ->
     """
     place = definition.base.placement
     if not ray.is_initialized() and place.address is None:  # Ray would start with as many as are requested
-        require_capacity(definition, [{"CPU": float(cores()), "GPU": math.inf}], "this machine", hardware)
+        require_capacity(
+            definition, [{"CPU": float(cores()), "GPU": capacity.UNLIMITED}], "this machine", hardware
+        )
     try:
         placement_groups.connect(place)
         warm_actors.release()
@@ -61,7 +63,7 @@ def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) ->
     )
 
 
-def bundles_of(definition: SweepDefinition, hardware: Hardware) -> list[capacity.Bundle]:
+def bundles_of(definition: SweepDefinition, hardware: Hardware) -> list[Bundle]:
     """The bundles of a trial that reserve something, the largest first."""
     return sorted(
         filter(None, resources(definition, hardware).bundles), key=lambda bundle: -sum(bundle.values())
@@ -92,7 +94,7 @@ def require_capacity(
                 f"{_advice(definition.base.placement, kind, have)}"
             )
     for bundle in bundles:
-        node = next((n for n in nodes if all(n.get(k, 0) >= v - 1e-9 for k, v in bundle.items())), None)
+        node = next((n for n in nodes if bundles_per_node(bundle, n)), None)
         if node is None:
             raise ConfigError(
                 f"A trial of this sweep needs {len(bundles)} bundles such as {bundle} ({why}), "

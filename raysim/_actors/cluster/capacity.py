@@ -16,12 +16,10 @@ import ray
 import yaml
 
 from raysim._actors.cluster import node_facts, ray_internals
+from raysim._actors.cluster.bundles import Bundle, bundles_per_node
 
 KUBERAY = "RAY_USAGE_STATS_KUBERAY_IN_USE"  # set in KubeRay's pods
 LOG_TAIL = 1 << 18  # bytes of the autoscaler's log that are read
-
-Bundle = dict[str, float]
-"""Amounts by resource, such as {"CPU": 1, "GPU": 0.5}, that one node must provide."""
 
 
 @dataclass(frozen=True)
@@ -44,13 +42,19 @@ class Growth:
 
     def holds(self, bundles: list[Bundle]) -> bool:
         """Return whether the cluster can grow to hold these bundles."""
-        best = sorted(self.kinds, key=lambda kind: (-each(bundles[0], kind[0]), -each(bundles[-1], kind[0])))
+        best = sorted(
+            self.kinds,
+            key=lambda kind: (
+                -bundles_per_node(bundles[0], kind[0]),
+                -bundles_per_node(bundles[-1], kind[0]),
+            ),
+        )
         added = [node for node, number in best for _ in range(int(min(number, len(bundles))))]
         return holds([self.head, *added[: int(min(self.most, len(bundles)))]], bundles)
 
     def room_for(self, bundle: Bundle) -> float:
         """Return how many such bundles the cluster holds at its largest."""
-        return self._sum(lambda node: each(bundle, node))
+        return self._sum(lambda node: bundles_per_node(bundle, node))
 
     def _sum(self, of: Callable[[dict[str, float]], float]) -> float:
         """The largest sum of ``of`` over the allowed number of nodes."""
@@ -61,7 +65,9 @@ class Growth:
         return total
 
 
-ANYTHING = Growth([({"CPU": 1e9, "GPU": 1e9}, math.inf)])
+UNLIMITED = 1e9
+"""An amount of a resource that no run exceeds."""
+ANYTHING = Growth([({"CPU": UNLIMITED, "GPU": UNLIMITED}, math.inf)])
 
 
 def nodes(only: str | None = None) -> list[dict[str, float]]:
@@ -137,18 +143,13 @@ def _kuberay_scales() -> bool:
     return head and not node_facts.monitors(context.gcs_address)
 
 
-def each(bundle: Bundle, node: dict[str, float]) -> int:
-    """Return how many such bundles an otherwise empty node holds."""
-    return min(math.floor(max(0, node.get(k, 0)) / v + 1e-6) for k, v in bundle.items() if v > 0)
-
-
 def room_for(bundles: list[Bundle], may_grow: bool = True) -> float:
     """Return how often the cluster holds these bundles, which begin with the largest.
 
     Of the machines that it may add, those with GPUs count for work on CPUs only if no others can hold it.
     """
     largest = bundles[0]
-    capacity = float(sum(each(largest, node) for node in nodes()))
+    capacity = float(sum(bundles_per_node(largest, node) for node in nodes()))
     most = growth() if may_grow else None
     if most:
         plain = replace(most, kinds=[kind for kind in most.kinds if not kind[0].get("GPU")])
@@ -162,7 +163,7 @@ def holds(nodes: list[dict[str, float]], bundles: list[Bundle]) -> bool:
     for bundle, alike in itertools.groupby(bundles):
         missing = len(list(alike))
         for node in left:
-            number = min(missing, each(bundle, node))
+            number = min(missing, bundles_per_node(bundle, node))
             node.update({kind: node.get(kind, 0) - number * amount for kind, amount in bundle.items()})
             missing -= number
         if missing:

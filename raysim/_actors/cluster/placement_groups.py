@@ -19,6 +19,7 @@ from ray.util.placement_group import PlacementGroup
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, PlacementGroupSchedulingStrategy
 
 from raysim._actors.cluster import capacity, local_ray, reservations, unreserved_placement as seats
+from raysim._actors.cluster.bundles import Bundle, actor_bundles, actors_per_bundle, process_bundle
 from raysim._actors.cluster.unreserved_placement import Seat
 from raysim._clients.hardware import memory_estimate
 from raysim._coordinator.listeners.events import handlers_kept
@@ -134,31 +135,6 @@ def inline_bytes() -> int:
 # ---- reserving ---
 
 
-def per_gpu(placement: Placement) -> int:
-    """Return how many actors share a GPU."""
-    return math.floor(1 / placement.gpus_per_actor + 1e-9)
-
-
-def bundles(placement: Placement) -> list[capacity.Bundle]:
-    """Return one bundle per actor on CPUs, or one per GPU: Ray's own packing does not balance GPUs.
-
-    If the actors do not fill the last GPU, its bundle has only what they need.
-    """
-    cpus, gpus = placement.cpus_per_actor, placement.gpus_per_actor
-    if gpus == 0:
-        return [{"CPU": cpus}] * placement.actors
-    share = per_gpu(placement)
-    full, rest = divmod(placement.actors, share)
-    last = [{"GPU": _times(rest, gpus), "CPU": _times(rest, cpus)}] if rest else []
-    return [{"GPU": 1.0, "CPU": _times(share, cpus)}] * full + last
-
-
-def _times(number: int, amount: float) -> float:
-    """Return a multiple of an amount. Ray cuts amounts to four decimals, and 3 * 0.15 would lose the last one."""
-    units = number * int(amount * 10_000)
-    return next(x for x in (units / 10_000, (units + 1e-6) / 10_000) if int(x * 10_000) >= units)
-
-
 @dataclass(frozen=True)
 class Reserved:
     """Bundles reserved for an experiment's client actors.
@@ -169,7 +145,7 @@ class Reserved:
         own: whether to remove the group with the actors.
         again: whether to keep the actors alive for another run.
         actors: handles of client actors that were started ahead of the experiment.
-        seats: the place of each actor, if the group does not have the bundles of ``bundles``.
+        seats: the place of each actor, if the group does not have the bundles of ``actor_bundles``.
     """
 
     group: PlacementGroup | None
@@ -242,7 +218,7 @@ def reserve(placement: Placement, tell: reservations.Tell) -> Reserved:
             raise
         raise ConfigError(
             f"{error} This process's own placement group, {capacity.describe_bundles(group.bundle_specs)}, is too "
-            f"small for the actors: add {capacity.describe_bundles(bundles(placement))} to it, in Ray Tune by "
+            f"small for the actors: add {capacity.describe_bundles(actor_bundles(placement))} to it, in Ray Tune by "
             "tune.with_resources."
         ) from None
 
@@ -250,21 +226,16 @@ def reserve(placement: Placement, tell: reservations.Tell) -> Reserved:
 def reserve_actors(placement: Placement, tell: reservations.Tell) -> PlacementGroup:
     """Return a new placement group for the client actors; see ``reserve``."""
     return reservations.reserve(
-        bundles(placement), placement.wait, tell, lambda growth: _too_few(placement, growth)
+        actor_bundles(placement), placement.wait, tell, lambda growth: _too_few(placement, growth)
     )
 
 
-def require_capacity(placement: Placement, needs: list[capacity.Bundle]) -> None:
+def require_capacity(placement: Placement, needs: list[Bundle]) -> None:
     """Refuse a run whose client actors, or whose one process, the cluster can never hold."""
     if placement.actors:
         reservations.require_possible(needs, lambda growth: _too_few(placement, growth))
     else:
         reservations.require_possible(needs, lambda growth: _no_node(needs[0], None, growth))
-
-
-def process_bundle(placement: Placement) -> capacity.Bundle:
-    """Return what a run without client actors needs."""
-    return {"CPU": placement.process_cpus, **({"GPU": 1} if placement.device == "cuda" else {})}
 
 
 def node_for(place: Path | str | None) -> str | None:
@@ -276,7 +247,7 @@ def reserve_process(
     placement: Placement,
     place: Path | str | None,
     tell: reservations.Tell,
-    bundle: capacity.Bundle | None = None,
+    bundle: Bundle | None = None,
 ) -> PlacementGroup:
     """Reserve room for a run without client actors: its threads, and a GPU if it asks for one.
 
@@ -294,7 +265,7 @@ def reserve_process(
     return reservations.reserve([needs], placement.wait, tell, refuse, node_for(place))
 
 
-def _no_node(needs: capacity.Bundle, place: Path | str | None, growth: str) -> str:
+def _no_node(needs: Bundle, place: Path | str | None, growth: str) -> str:
     here = node_for(place)
     nodes = capacity.nodes(here)
     most = {kind: max((n.get(kind, 0) for n in nodes), default=0) for kind in needs}
@@ -307,7 +278,7 @@ def _no_node(needs: capacity.Bundle, place: Path | str | None, growth: str) -> s
 
 
 def _too_few(placement: Placement, growth: str) -> str:
-    wanted, have = bundles(placement), ray.cluster_resources()
+    wanted, have = actor_bundles(placement), ray.cluster_resources()
     for kind in ("GPU", "CPU"):
         need = sum(b.get(kind, 0) for b in wanted)
         if need > have.get(kind, 0) + 1e-9:
@@ -350,7 +321,7 @@ def without_node(placement: Placement, reserved: Reserved) -> set[int]:
 
 
 def _seat(placement: Placement, reserved: Reserved, i: int) -> Seat:
-    share = per_gpu(placement) if placement.gpus_per_actor else 1
+    share = actors_per_bundle(placement)
     return reserved.seats[i] if reserved.seats else Seat(reserved.first + i // share)
 
 

@@ -23,7 +23,8 @@ import ray
 from ray.util.placement_group import PlacementGroup, PlacementGroupID, placement_group_table
 
 from raysim._actors.cluster import capacity, ray_internals
-from raysim._actors.cluster.capacity import Bundle, describe_bundles, describe_free
+from raysim._actors.cluster.bundles import STRATEGY, Bundle
+from raysim._actors.cluster.capacity import describe_bundles, describe_free
 from raysim._core.placement import SUBMITTED
 from raysim._core.plugin import ConfigError
 
@@ -55,7 +56,7 @@ def reserve(
     other runs should not wait for that.
 
     Args:
-        bundles: the bundles. They go to as few nodes as possible, since each node fetches the model in every round.
+        bundles: the bundles.
         wait: seconds to wait for resources that are in use.
         tell: called with progress messages.
         refuse: builds the error message for an impossible request from a description of the cluster's limits.
@@ -72,7 +73,7 @@ def reserve(
     queues = group is None and not grows and name
     kind = "GPU" if bundles[0].get("GPU") else "CPU"
     with in_turn(name, kind, tell, this_job_number()) if queues else nullcontext() as leave:
-        group = group or ray.util.placement_group(bundles, strategy="PACK", name=name, **where)
+        group = group or ray.util.placement_group(bundles, strategy=STRATEGY, name=name, **where)
 
         def tell_or_leave(text: str) -> None:
             tell(text)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import ray
 from ray.util.placement_group import PlacementGroup
 
-from raysim._actors.cluster.capacity import Bundle, each
+from raysim._actors.cluster.bundles import Bundle, bundles_per_node
 from raysim._core.placement import Placement
 
 
@@ -56,9 +56,9 @@ def in_group(group: PlacementGroup, placement: Placement) -> tuple[Seat, ...]:
 
 def actors_in(bundle: Bundle, placement: Placement) -> int:
     """Return how many actors these resources hold, if none lies across two GPUs."""
-    by_cpus = each({"CPU": placement.cpus_per_actor}, bundle)
+    by_cpus = bundles_per_node({"CPU": placement.cpus_per_actor}, bundle)
     if not placement.gpus_per_actor:
         return by_cpus
     part, whole = math.modf(bundle.get("GPU", 0))
-    on = lambda share: each({"GPU": placement.gpus_per_actor}, {"GPU": share})
+    on = lambda share: bundles_per_node({"GPU": placement.gpus_per_actor}, {"GPU": share})
     return min(by_cpus, int(whole) * on(1.0) + on(part))

@@ -7,6 +7,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from raysim._actors.cluster.bundles import bundles_per_node
 from raysim._tools.doctor import experiment
 from raysim._tools.doctor.diagnosis import GB, Diagnosis, NoAnswer, answer, run_check
 
@@ -234,7 +235,7 @@ def fractions(found: dict[str, Any]) -> Diagnosis:
 
 def _actors(found: dict[str, Any], bundle: dict[str, float], each: int = 1) -> str:
     """The number of actors that fit now, and after the autoscaler has added nodes."""
-    here = each * sum(experiment.bundles_on(node["has"], bundle) for node in found["nodes"])
+    here = each * sum(bundles_per_node(bundle, node["has"]) for node in found["nodes"])
     most = here + each * experiment.to_come(found, bundle)
     return f"{here} (up to {most} when nodes are added)" if most > here else str(here)
 

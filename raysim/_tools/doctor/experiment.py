@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
+from raysim._actors.cluster.bundles import actor_bundles, actors_per_bundle, bundles_per_node, process_bundle
 from raysim._core.interfaces import DataError
 from raysim._core.placement import MOST_ACTORS, Placement
 from raysim._core.plugin import ConfigError
@@ -50,20 +51,13 @@ def _work(simulation: Simulation, needed: Callable[[], Need]) -> Iterator[Diagno
             yield Diagnosis("warning", "work of actors", what, advice)
 
 
-def bundles_on(has: dict[str, float], bundle: dict[str, float]) -> int:
-    """Return how many such bundles fit on a node."""
-    return int(min(has.get(kind, 0) / amount + 1e-9 for kind, amount in bundle.items() if amount))
-
-
 def placement(simulation: Simulation, found: dict[str, Any]) -> Diagnosis:
     """Check whether all actors fit: now, after other work has ended, or after nodes have been added."""
-    from raysim._actors.cluster import placement_groups
-
     place = simulation.placement
     if place.actors == 0:
         return _one_process(place, found)
-    wanted = placement_groups.bundles(place)
-    share = min(place.actors, placement_groups.per_gpu(place) if place.gpus_per_actor else 1)
+    wanted = actor_bundles(place)
+    share = min(place.actors, actors_per_bundle(place))
     each = f"{place.cpus_per_actor:g} CPU" + (
         f" and {place.gpus_per_actor:g} GPU" if place.gpus_per_actor else ""
     )
@@ -86,21 +80,21 @@ def placement(simulation: Simulation, found: dict[str, Any]) -> Diagnosis:
 
 def _actors_on(nodes: list[dict[str, float]], place: Placement) -> int:
     """Return the largest number of such actors whose bundles fit on these nodes."""
-    from raysim._actors.cluster import capacity, placement_groups, unreserved_placement
+    from raysim._actors.cluster import capacity, unreserved_placement
 
-    too_many = lambda actors: (
-        not capacity.holds(nodes, placement_groups.bundles(replace(place, actors=actors)))
-    )
+    too_many = lambda actors: not capacity.holds(nodes, actor_bundles(replace(place, actors=actors)))
     most = min(MOST_ACTORS, sum(unreserved_placement.actors_in(node, place) for node in nodes))
     return bisect.bisect_left(range(1, most + 1), True, key=too_many)
 
 
 def _one_process(place: Placement, found: dict[str, Any]) -> Diagnosis:
     """Check whether a node has room for a run without actors, as ``placement_groups.reserve_process`` needs it."""
-    bundle = {"CPU": float(place.process_cpus)} | ({"GPU": 1.0} if place.device == "cuda" else {})
+    bundle = process_bundle(place)
     needs = ", ".join(f"{amount:g} {kind}" for kind, amount in bundle.items())
     what = f"no actors: the run needs {needs} on one node"
-    has, free = (any(bundles_on(node[kind], bundle) for node in found["nodes"]) for kind in ("has", "free"))
+    has, free = (
+        any(bundles_per_node(bundle, node[kind]) for node in found["nodes"]) for kind in ("has", "free")
+    )
     if free:
         return Diagnosis("ok", "placement", what)
     if has:
@@ -119,10 +113,12 @@ def to_come(found: dict[str, Any], bundle: dict[str, float]) -> int:
     workers = [node["has"] for node in found["nodes"] if not node["head"]]
     left = math.inf if limits["max"] is None else limits["max"] - len(workers)
     bundles = 0
-    for kind in sorted(limits["types"].values(), key=lambda kind: -bundles_on(kind["resources"], bundle)):
+    for kind in sorted(
+        limits["types"].values(), key=lambda kind: -bundles_per_node(bundle, kind["resources"])
+    ):
         existing = sum(_alike(has, kind["resources"]) for has in workers)
         number = max(0, min(kind["max"] - existing, left))
-        bundles = bundles + int(number) * bundles_on(kind["resources"], bundle)
+        bundles = bundles + int(number) * bundles_per_node(bundle, kind["resources"])
         left = left - number
     return bundles
 
@@ -262,8 +258,6 @@ def memory(
 
 def _room(simulation: Simulation, found: dict[str, Any], needed: Need) -> tuple[float | None, str]:
     """The memory available to an actor, on the smallest node, and a description."""
-    from raysim._actors.cluster import placement_groups
-
     place = simulation.placement
     if _on_gpu(place):
         sees = [
@@ -272,12 +266,12 @@ def _room(simulation: Simulation, found: dict[str, Any], needed: Need) -> tuple[
         if not sees:
             return None, "the memory of the GPUs is unknown"
         share = place.gpus_per_actor or 1.0
-        number = placement_groups.per_gpu(place) if place.gpus_per_actor else 1
+        number = actors_per_bundle(place)
         return min(sees) / number, f"on {share:g} GPU, free now"
     bundle = {"CPU": place.cpus_per_actor}
     rooms = []
     for node in found["nodes"]:
-        actors = min(max(1, place.actors), bundles_on(node["has"], bundle))
+        actors = min(max(1, place.actors), bundles_per_node(bundle, node["has"]))
         if actors:
             rooms.append(node["has"].get("memory", 0) / actors)  # without the object store
     if not rooms:

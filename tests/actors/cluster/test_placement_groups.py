@@ -13,6 +13,7 @@ from ray._private import ray_constants, services
 
 import raysim as rs
 from raysim._actors.cluster import capacity, node_facts, placement_groups, reservations as reserving
+from raysim._actors.cluster.bundles import actor_bundles, actors_per_bundle, bundles_per_node
 from raysim._coordinator.launch import drive, needs_actor
 from raysim._coordinator.listeners.events import EventLog
 from raysim._coordinator.run_driver import drive_run
@@ -80,7 +81,7 @@ def test_bundles_go_whole_onto_nodes():
     assert just(capacity.Growth(cluster.kinds, most=2), {"CPU": 2.0}, 3)  # the best two nodes
     assert cluster.holds([{"CPU": 2.0, "GPU": 1.0}] * 2 + [{"CPU": 1.0, "GPU": 0.5}])
     assert not cluster.holds([{"CPU": 2.0, "GPU": 1.0}] * 2 + [{"CPU": 1.5, "GPU": 0.75}])
-    assert capacity.each({"CPU": 0.1}, {"CPU": 0.3}) == 3  # though 0.3 / 0.1 < 3
+    assert bundles_per_node({"CPU": 0.1}, {"CPU": 0.3}) == 3  # though 0.3 / 0.1 < 3
     assert capacity.Growth([({"CPU": 1.0}, math.inf)]).holds([{"CPU": 1.0}] * 100_000)
 
 
@@ -88,8 +89,8 @@ def test_bundles_go_whole_onto_nodes():
 def test_bundles_hold_their_actors_and_no_others(actors, cpus, gpus):
     """In Ray's arithmetic, which cuts amounts to four decimals."""
     place = rs.Placement(actors, cpus / 100, gpus / 100)
-    units, found = lambda amount: int(amount * 10_000), placement_groups.bundles(place)
-    numbers = Counter(i // placement_groups.per_gpu(place) for i in range(actors))
+    units, found = lambda amount: int(amount * 10_000), actor_bundles(place)
+    numbers = Counter(i // actors_per_bundle(place) for i in range(actors))
     assert len(found) == len(numbers)
     for bundle, number in zip(found, numbers.values(), strict=True):
         assert units(bundle["CPU"]) == number * units(place.cpus_per_actor)
