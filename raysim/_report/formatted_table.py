@@ -254,15 +254,6 @@ def cross_table(
     )
 
 
-def transpose(table: WrittenTable) -> WrittenTable:
-    """Return a table without groups with its rows as columns."""
-    columns, *rows = zip(table.columns, *table.rows, strict=True)
-    bold = frozenset((j - 1, i + 1) for i, j in table.bold)
-    underlined = frozenset((j - 1, i + 1) for i, j in table.underlined)
-    runs = tuple((j - 1, i + 1, paths) for i, j, paths in table.runs)
-    return replace(table, columns=columns, rows=tuple(rows), bold=bold, underlined=underlined, runs=runs)
-
-
 def write(tables: Sequence[WrittenTable], format: Format) -> str:
     """Return tables, one after the other, in one of the formats.
 

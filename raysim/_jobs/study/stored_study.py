@@ -23,7 +23,7 @@ from raysim._jobs.study.pairwise_tests import PairwiseTests
 from raysim._jobs.study.run_outcomes import read_samples
 from raysim._jobs.study.study_charts import chart_curves
 from raysim._jobs.study.study_outline import StudyOutline, read_outline
-from raysim._jobs.study.table_cells import Cells, tabulate_columns
+from raysim._jobs.study.table_cells import Cells, tabulate
 from raysim._jobs.study.verdict import describe_best_means, quote_few
 from raysim._report.formatted_table import WrittenTable
 from raysim._report.headline_metric import headline, metrics_table, notes, shown_first
@@ -176,10 +176,7 @@ class _StoredStudy:
     def _tabulate(self, name: str, grid: Grid, columns: list[str]) -> list[WrittenTable]:
         if not self._runs_of(grid):
             return []
-        cells = [self._cells(grid, column) for column in columns]
-        if grid.conditions != ("",):
-            return [each.table(name) for each in cells]
-        return [tabulate_columns(name, cells, ranked=cells)]
+        return tabulate(name, [self._cells(grid, column) for column in columns])
 
     def _cells(self, grid: Grid, column: str) -> Cells:
         outline = self._outline

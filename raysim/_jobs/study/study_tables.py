@@ -18,11 +18,11 @@ from raysim._jobs.study.conditions import Grid
 from raysim._jobs.study.paired_differences import difference_numbers, difference_table
 from raysim._jobs.study.pairwise_tests import OVERALL, PairwiseTests
 from raysim._jobs.study.run_outcomes import read_samples
-from raysim._jobs.study.table_cells import Cells, tabulate_columns
+from raysim._jobs.study.table_cells import Cells, CellsWithUnits, tabulate
 from raysim._jobs.study.variants import HEAT_MAP, Panel
 from raysim._jobs.study.verdict import ONE_SEED, WITHIN, describe_verdicts, quote_few
 from raysim._report.bandwidth import tables_of_times
-from raysim._report.formatted_table import WrittenTable, cross_table, transpose
+from raysim._report.formatted_table import WrittenTable, cross_table
 from raysim._report.headline_metric import headline, headlines, notes, shown_first
 from raysim._report.run_scoring import At, window_of
 from raysim._report.tables import (
@@ -148,12 +148,15 @@ class StudyTables:
             self.runs, (*self.ranked_metrics(), *rounds, *self.columns), self.target, self.last
         )
 
-    def compared_columns(self) -> list[str]:
-        """Return the columns in which variants are compared with the baseline."""
+    def shown_columns(self) -> list[str]:
+        """Return the columns of the final values. Under conditions each takes a table, so fewer are shown."""
         if self.grid is not None:
             return self._two_way_columns()
-        columns = shown_columns(self.numbers(), all_tables(self.runs), self._named_columns())
-        return [name for name in columns if name != "seconds"]
+        return shown_columns(self.numbers(), all_tables(self.runs), self._named_columns())
+
+    def compared_columns(self) -> list[str]:
+        """Return the columns in which variants are compared with the baseline."""
+        return [name for name in self.shown_columns() if name != "seconds" or self.grid is not None]
 
     @functools.cached_property
     def _tests(self) -> dict[str, PairwiseTests]:
@@ -311,7 +314,8 @@ class StudyTables:
         for name in (column, *(self.target or ())):
             require_column(self.runs, name)
         target = self.target if is_cost(column) else None
-        return Cells(self.runs, self.tests(column), self.baseline, target, self.folders)
+        is_ranked = self.grid is not None or self._is_ranked(column)
+        return Cells(self.runs, self.tests(column), self.baseline, target, self.folders, is_ranked=is_ranked)
 
     def _named_columns(self) -> list[str]:
         """The columns that the study names anywhere."""
@@ -402,57 +406,37 @@ class StudyTables:
     def final_values(self, main_first: bool = False) -> list[WrittenTable]:
         """Return the final values with units, and the further tables; with ``main_first`` the first has the notes."""
         if self.grid is None:
-            tables = [self._plain_table()]
+            tables = [self._table_with_units()]
         else:
-            columns = self._two_way_columns()
-            if main_first:
-                columns = dict.fromkeys([self.main_column(), *columns])
-            tables = [self.cells(name).table(self.name, self.transpose) for name in columns]
+            columns = dict.fromkeys([*[self.main_column()] * main_first, *self.shown_columns()])
+            tables = tabulate(self.name, list(map(self.cells, columns)), self.transpose)
         said = (*notes(all_tables(self.runs)), *self.measure_notes(), *self.remarks, *self._explain_marks())
         place = 0 if main_first else -1
         tables[place] = replace(tables[place], notes=said)
         return [*tables, *self.further()]
 
-    def _plain_table(self) -> WrittenTable:
-        numbers = self.numbers()
+    def _table_with_units(self) -> WrittenTable:
+        """Return the final values of a study without conditions, in the words of ``Result.table``."""
         runs = all_tables(self.runs)
-        table = final_values(numbers, self.name, self.target, tables=runs, named=self._named_columns())
-        rows = [list(row) for row in table.rows]
-        places = {row[0]: i for i, row in enumerate(rows)}
-        bold = set()
-        underlined = set()
-        for j, column in enumerate(shown_columns(numbers, runs, self._named_columns()), 1):
-            if self._is_ranked(column):
-                cells = self.cells(column)
-                bold |= {(places[variant], j) for variant in cells.best("")}
-                underlined |= {(places[variant], j) for variant in cells.close_to_best("")}
-                for row in rows:
-                    row[j] += cells.speed_up(row[0], "")
-        folders = [
-            (i, j, self.folders.get(v, ())) for v, i in places.items() for j in range(1, len(table.columns))
-        ]
-        table = replace(
-            table,
-            rows=tuple(map(tuple, rows)),
-            bold=frozenset(bold),
-            underlined=frozenset(underlined),
-            runs=tuple(folders),
+        summary = final_values(
+            self.numbers(), self.name, self.target, tables=runs, named=self._named_columns()
         )
-        return transpose(table) if self.transpose else table
+        columns = []
+        for j, name in enumerate(self.shown_columns(), 1):
+            texts = {row[0]: row[j] for row in summary.rows}
+            columns.append(CellsWithUnits(**vars(self.cells(name)), values_with_units=texts))
+        [table] = tabulate(self.name, columns, self.transpose)
+        return replace(table, title=summary.title, columns=("variant", *table.columns[1:]))
 
     def _is_ranked(self, column: str) -> bool:
         return len(self.runs) > 1 and (column in self.ranked_metrics() or column in self._costs())
 
     def for_paper(self) -> dict[str, WrittenTable]:
         """Return the tables of results by column, the main one first. They have units in their headings."""
-        main = self.main_column()
-        columns = [self.cells(name) for name in dict.fromkeys([main, *self.compared_columns()])]
+        columns = list(dict.fromkeys([self.main_column(), *self.compared_columns()]))
         said = (*self.measure_notes(), *self.remarks, *self._explain_marks())
-        if self.grid is not None:
-            return {c.tests.column: replace(c.table(self.name, self.transpose), notes=said) for c in columns}
-        ranked = [c for c in columns if self._is_ranked(c.tests.column)]
-        table = tabulate_columns(self.name, columns, ranked, self.transpose)
-        return {main: replace(table, notes=said)}
+        tables = tabulate(self.name, list(map(self.cells, columns)), self.transpose)
+        return {name: replace(table, notes=said) for name, table in zip(columns, tables, strict=False)}
 
     def _explain_marks(self) -> Iterator[str]:
         if self.grid and self.seeds > 1 and len(self.grid.variants) > 1:

@@ -19,7 +19,7 @@ from raysim._report.formatted_table import Key, WrittenTable, cross_table
 from raysim._report.paired_statistics import is_tie
 from raysim._report.tables import Runs, has_diverged
 from raysim._report.targets import in_words
-from raysim._report.units import axis_label, direction, is_cost, is_count, scale
+from raysim._report.units import axis_label, direction, is_cost, is_count, label as column_label, scale
 
 
 @dataclass(frozen=True)
@@ -33,6 +33,7 @@ class Cells:
         target: that up to which this column counts, if it does.
         folders: the names of the runs' folders, by label.
         is_tested: False to show only means and ranks.
+        is_ranked: False to mark no variant as the best.
     """
 
     runs: Runs
@@ -41,6 +42,7 @@ class Cells:
     target: dict[str, float] | None = None
     folders: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     is_tested: bool = True
+    is_ranked: bool = True
 
     @property
     def grid(self) -> Grid:
@@ -84,7 +86,8 @@ class Cells:
 
     def best(self, condition: str) -> list[str]:
         """Return the variants with the best mean, if they have rivals."""
-        return self.tests.best(condition) if len(self.grid.under(condition, self.runs)) > 1 else []
+        has_rivals = len(self.grid.under(condition, self.runs)) > 1
+        return self.tests.best(condition) if self.is_ranked and has_rivals else []
 
     def close_to_best(self, condition: str) -> list[str]:
         """Return the variants that are not significantly worse than the best."""
@@ -164,49 +167,84 @@ class Cells:
         rows = {"mean rank": {variant: f"{statistics.fmean(each):.1f}" for variant, each in ranks.items()}}
         if self.seeds > 1 and self.is_tested:
             rivals = [variant for variant in self.grid.variants if variant != self.baseline]
-            rows["/".join(get_args(Answer))] = {variant: self._count_replies(variant) for variant in rivals}
+            rows["/".join(get_args(Answer))] = {variant: self._count_answers(variant) for variant in rivals}
             rows["overall"] = {
                 variant: self.tests.answer(variant, self.baseline, OVERALL) for variant in rivals
             }
         return rows
 
-    def _count_replies(self, variant: str) -> str:
+    def _count_answers(self, variant: str) -> str:
         counts = Counter(self.tests.answer(variant, self.baseline, each) for each in self.grid.conditions)
         return "/".join(str(counts[answer]) for answer in get_args(Answer))
 
-    def table(self, name: str, transposed: bool = False) -> WrittenTable:
-        """Return the two-way table. Named axes head the columns, and a plain list of conditions the rows."""
-        levels = self.grid.levels()
-        axes = tuple(self.grid.axes) or ("condition",)
-        texts: dict[Key, dict[str, str]] = {levels[c]: self.texts(c) for c in levels}
-        sums = self.sum_up()
-        texts |= {(*[""] * (len(axes) - 1), heading): row for heading, row in sums.items()}
-        cells = {((variant,), key): text for key, row in texts.items() for variant, text in row.items()}
-        bold = {((variant,), levels[c]) for c in levels for variant in self.best(c)}
-        underlined = {((variant,), levels[c]) for c in levels for variant in self.close_to_best(c)}
-        title = f"{name}: {'' if self.target else 'final '}{self.heading}, {self.spread}"
-        has_rows_of_conditions = transposed == bool(self.grid.axes)
-        runs = [
-            ((v,), levels[c], names) for c in levels for v, names in self.grid.under(c, self.folders).items()
-        ]
-        table = cross_table(
-            title, (("variant",), axes), cells, bold, has_rows_of_conditions, underlined, runs=runs
-        )
-        return replace(table, sums=len(sums) if has_rows_of_conditions else 0)
+
+@dataclass(frozen=True)
+class CellsWithUnits(Cells):
+    """Cells that each carry their unit, as the terminal shows them; a paper has the unit in the heading.
+
+    Args:
+        values_with_units: each variant's mean and spread.
+    """
+
+    values_with_units: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def heading(self) -> str:
+        """What the cells show."""
+        return column_label(self.tests.column)
+
+    def texts(self, condition: str) -> dict[str, str]:
+        """Return each variant's cell."""
+        return {
+            variant: text + (self.speed_up(variant, condition) if self.is_ranked else "")
+            for variant, text in self.values_with_units.items()
+        }
 
 
-def tabulate_columns(
-    name: str, columns: Sequence[Cells], ranked: Sequence[Cells], transposed: bool = False
+def tabulate(name: str, columns: Sequence[Cells], transposed: bool = False) -> list[WrittenTable]:
+    """Return the tables of a study: one for all columns, or under conditions one for each column.
+
+    Named axes of conditions head the table's columns, and a plain list of conditions its rows.
+    """
+    grid = columns[0].grid
+    if grid.conditions == ("",):
+        title = f"{name}: final values, {columns[0].spread}"
+        slices: dict[Key, tuple[Cells, str]] = {(cells.heading,): (cells, "") for cells in columns}
+        return [_build_table(title, ("",), slices, {}, transposed)]
+    axes = tuple(grid.axes) or ("condition",)
+    tables = []
+    for cells in columns:
+        title = f"{name}: {'' if cells.target else 'final '}{cells.heading}, {cells.spread}"
+        slices = {level: (cells, condition) for condition, level in grid.levels().items()}
+        sums = {(*[""] * (len(axes) - 1), heading): row for heading, row in cells.sum_up().items()}
+        tables.append(_build_table(title, axes, slices, sums, transposed == bool(grid.axes)))
+    return tables
+
+
+def _build_table(
+    title: str,
+    axes: Key,
+    slices: Mapping[Key, tuple[Cells, str]],
+    sums: Mapping[Key, Mapping[str, str]],
+    transposed: bool,
 ) -> WrittenTable:
-    """Return several columns of a study without conditions, with marks in the ``ranked`` ones."""
-    return cross_table(
-        f"{name}: final values, {columns[0].spread}",
-        (("variant",), ("",)),
-        {((v,), (c.heading,)): text for c in columns for v, text in c.texts("").items()},
-        bold={((v,), (c.heading,)) for c in ranked for v in c.best("")},
-        transposed=transposed,
-        underlined={((v,), (c.heading,)) for c in ranked for v in c.close_to_best("")},
-        runs=[
-            ((v,), (c.heading,), names) for c in columns for v, names in c.grid.under("", c.folders).items()
-        ],
-    )
+    """Return a table with a row for each variant, with marks on the best cells and the runs behind each cell.
+
+    Args:
+        title: its title.
+        axes: what each level of a column's heading is.
+        slices: by heading, the metric and the condition that a column shows.
+        sums: further columns by heading, with a text for each variant.
+        transposed: swap rows and columns.
+    """
+    texts: dict[tuple[Key, Key], str] = {}
+    bold, underlined, runs = [], [], []
+    for key, (cells, condition) in slices.items():
+        texts |= {((variant,), key): text for variant, text in cells.texts(condition).items()}
+        bold += [((variant,), key) for variant in cells.best(condition)]
+        underlined += [((variant,), key) for variant in cells.close_to_best(condition)]
+        folders = cells.grid.under(condition, cells.folders)
+        runs += [((variant,), key, names) for variant, names in folders.items()]
+    texts |= {((variant,), key): text for key, row in sums.items() for variant, text in row.items()}
+    table = cross_table(title, (("variant",), axes), texts, bold, transposed, underlined, runs)
+    return replace(table, sums=len(sums) if transposed else 0)

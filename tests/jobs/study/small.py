@@ -2,7 +2,7 @@
 
 from raysim._jobs.study.pairwise_tests import PairwiseTests
 from raysim._jobs.study.run_outcomes import read_samples
-from raysim._jobs.study.table_cells import Cells
+from raysim._jobs.study.table_cells import Cells, tabulate
 from raysim._report.units import direction
 from tests.tools.cli.small import FOUR_OF_TWELVE
 
@@ -23,4 +23,4 @@ def cells(runs, grid, column, target=None):
 
 def tables(found, grid, columns, name):
     """Their two-way tables."""
-    return [cells(found, grid, column).table(name) for column in columns]
+    return tabulate(name, [cells(found, grid, column) for column in columns])

@@ -11,6 +11,7 @@ from scipy import stats
 import raysim as rs
 from raysim._jobs.study import curves_and_heat_maps
 from raysim._jobs.study.conditions import Grid
+from raysim._jobs.study.table_cells import tabulate
 from raysim._report import plots
 from tests.jobs.study.small import EXPERIMENT, cells
 
@@ -117,7 +118,7 @@ def test_bold_ranks_and_wins():
         label: [run([9, v]) for v in row]
         for (label, _, _), row in zip(grid.cells(), values.reshape(9, 6), strict=True)
     }
-    table = cells(runs, grid, "loss").table("t")
+    [table] = tabulate("t", [cells(runs, grid, "loss")])
     assert stats.ttest_rel(values[0, 1], values[0, 2]).pvalue > 0.05
     assert table.bold == {(0, 3), (1, 1), (2, 3)}
     assert table.underlined == {(0, 2)}
@@ -127,7 +128,7 @@ def test_bold_ranks_and_wins():
         ("better/equal/undecided/worse", "–", "2/0/0/1", "2/0/0/1"),
         ("overall", "–", "better", "undecided"),
     )
-    turned = cells(runs, grid, "loss").table("t", transposed=True)
+    [turned] = tabulate("t", [cells(runs, grid, "loss")], transposed=True)
     assert [row[1:] for row in turned.rows] == list(zip(*table.rows, strict=True))[1:]
     assert turned.bold == {(j - 1, i + 1) for i, j in table.bold}
 
