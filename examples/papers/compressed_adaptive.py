@@ -19,9 +19,7 @@ On the DenseNet it does not reach the fit that the theory assumes. A tuned learn
 from pathlib import Path
 from statistics import geometric_mean
 
-from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
-
-from raysim._report.plot_options import View
+from raysim.tuning.papers import Claim, Paper, StudyFile, View, final, panels
 
 STUDIES = Path(__file__).parent / "studies"
 ALONE, DISTRIBUTED = ("ResNet, 1 %", "DenseNet, 1 %"), ("four workers",)

@@ -19,9 +19,7 @@ On MNIST, small batches beat large ones by 1.4 points, and GradAlign recovers ha
 from itertools import pairwise
 from pathlib import Path
 
-from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
-
-from raysim._report.plot_options import View
+from raysim.tuning.papers import Claim, Paper, StudyFile, View, final, panels
 
 STUDIES = Path(__file__).parent / "studies"
 LONGER = {rival: f"{rival}, twice the rounds" for rival in ("FedAvg", "FedProx")}

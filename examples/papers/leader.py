@@ -20,9 +20,7 @@ is decided.
 from pathlib import Path
 
 import numpy as np
-from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels, reached
-
-from raysim._report.plot_options import View
+from raysim.tuning.papers import Claim, Paper, StudyFile, View, final, panels, reached
 
 STUDIES = Path(__file__).parent / "studies"
 RIVALS, TARGET = ("EASGD", "DOWNPOUR"), {"loss": 0.001}

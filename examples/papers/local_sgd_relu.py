@@ -14,9 +14,7 @@ loss by 15 %, which better tuning might undo: a single step allows a larger lear
 
 from pathlib import Path
 
-from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels, slope
-
-from raysim._report.plot_options import View
+from raysim.tuning.papers import Claim, Paper, StudyFile, View, final, panels, slope
 
 WIDTHS, STEPS = ("narrow", "medium", "wide"), ("1 step", "4 steps", "16 steps")
 LARGEST = "wide, 16 steps"

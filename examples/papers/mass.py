@@ -15,9 +15,7 @@ and Nesterov in the first 25 epochs.
 
 from pathlib import Path
 
-from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels, reached
-
-from raysim._report.plot_options import View
+from raysim.tuning.papers import Claim, Paper, StudyFile, View, final, panels, reached
 
 STUDIES = Path(__file__).parent / "studies"
 RIVALS, TARGET = ("SGD", "Nesterov", "Adam"), {"loss": 1e-8}

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import raysim
 
-HELD = {"tuning.definition": ["SweepDefinition"]}
+HELD = {"tuning.sweeps.definition": ["SweepDefinition"]}
 """Classes that no package exports, but that an exported class holds."""
 
 
@@ -21,7 +21,9 @@ def exported():
     """Yield each name as ``module:name``, and each member as ``module:name.member``."""
     root = Path(raysim.__file__).parents[1]
     files = [file for top in ("raysim", "tuning") for file in (root / top).rglob("__init__.py")]
-    files = [file for file in files if "engine" not in file.relative_to(root).parts]  # only raysim calls it
+    files = [
+        file for file in files if not any(part[0] == "_" for part in file.parent.relative_to(root).parts)
+    ]
     held = [name for name in HELD if (root / f"{name.replace('.', '/')}.py").exists()]
     for name in [*(".".join(file.parent.relative_to(root).parts) for file in files), *held]:
         module = importlib.import_module(name)

@@ -1,6 +1,7 @@
 """What programs of earlier releases import and pass goes on working; new names are told once."""
 
 import importlib
+import inspect
 import itertools
 import json
 import pickle
@@ -167,3 +168,30 @@ def test_no_two_modules_had_one_name():
         module_names.name_in_digests(re.sub("^tuning", "raysim.tuning", module)) for module in modules
     ]
     assert len(set(released)) == len(modules)
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+def test_every_moved_prefix_imports_by_its_old_name():
+    for old, new in module_names._NEW_PREFIXES.items():
+        if old != new and not old.endswith(("jax_sweep", "optuna_study", "tune.search")):  # these need extras
+            before, now = importlib.import_module(old), importlib.import_module(new)
+            for name, value in vars(now).items():
+                if name[0] != "_" and not inspect.ismodule(value):
+                    assert getattr(before, name) is value
+
+
+def test_a_folder_that_git_leaves_behind_does_not_hide_an_old_name(tmp_path, monkeypatch):
+    (tmp_path / "spec" / "__pycache__").mkdir(parents=True)
+    monkeypatch.setattr(rs, "__path__", [*rs.__path__, str(tmp_path)])
+    monkeypatch.delitem(sys.modules, "raysim.spec", raising=False)
+    with pytest.warns(old_names.OldName, match="raysim.spec is now raysim._experiment.config"):
+        from raysim.spec import read
+    assert read("rounds: 3", []) == {"rounds": 3}
+
+
+def test_commands_that_name_old_modules_run_without_a_warning():
+    for program in (["-m", "raysim.cli"], ["-c", "from raysim.cli import main; main()"]):
+        code, output, _ = in_python("-W", "error::DeprecationWarning", *program, "--help")
+        assert (code, "compare" in output) == (0, True)
+    _, _, errors = in_python("-W", "error::DeprecationWarning", "-m", "raysim.service.slurm")
+    assert errors.startswith("Use this in a Slurm job")

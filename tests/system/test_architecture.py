@@ -77,6 +77,33 @@ def circles(without=frozenset()):
     return sorted(map(sorted, groups))
 
 
+ENTRIES = {
+    "raysim": """
+        _actors _clients _coordinator _core _exchange _experiment _jobs _report _tools
+        aggregators attacks compressors data devices flower loggers losses metrics models objectives optimizers
+        privacy probes rules selection topologies
+        __init__.py __main__.py old_names.py parts.py tuning.py
+    """,
+    "tuning": """
+        benchmarks legacy papers ray_tune regimes results search storage sweeps variants vectorised
+        __init__.py part_of_raysim.py sweep.py
+    """,
+}
+"""All that may stand at the top of the two packages. New code goes into one of these folders."""
+
+
+def test_the_packages_have_only_their_listed_entries():
+    for package, allowed in ENTRIES.items():
+        paths = (path.relative_to(ROOT).parts for path in SOURCES)
+        assert {parts[1] for parts in paths if parts[0] == package} == set(allowed.split())
+
+
+def test_one_module_chooses_how_bundles_are_packed():
+    strategies = {"PACK", "SPREAD", "STRICT_PACK", "STRICT_SPREAD"}
+    named = {module(path) for path in SOURCES if strategies & {text.value for text in strings_in(tree(path))}}
+    assert named == {"raysim._actors.cluster.bundles"}
+
+
 def test_no_circle_is_left_but_through_simulation_run():
     assert circles(without=UPWARD) == []
 
@@ -145,8 +172,7 @@ def test_private_names_stay_in_their_file():
 
 TESTED_BY_CLASS = {
     # What earlier releases did with their own classes.
-    "*/earlier/*": "*",
-    "*/earlier_*.py": "*",
+    "*/legacy/*": "*",
     "raysim/_experiment/storage/rebuild_network.py": "Text",
     # An ε is proved for this very code.
     "raysim/privacy/*": "AdaptiveClip GaussianMechanism Poisson",

@@ -1,5 +1,7 @@
 """Claims of papers, tested by experiments: see ``examples/papers``."""
 
+from raysim._report.plot_options import View
+
 from . import paper_files as paper_files, results_page as results_page
 from .claims import Claim, Finding, Runs, best, final, reached, slope
 from .experiment_scale import Size
@@ -15,6 +17,7 @@ __all__ = [
     "Runs",
     "Size",
     "StudyFile",
+    "View",
     "best",
     "curves",
     "final",
